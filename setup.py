@@ -58,7 +58,7 @@ def with_core() -> bool:
     """Returns whether to build the Rust core, honoring `TALLYSTICK_CORE`."""
     wanted = os.environ.get("TALLYSTICK_CORE", "")
     if wanted not in {"", "yes", "no"}:
-        raise SystemExit(f"TALLYSTICK_CORE is yes or no, not {wanted!r}.")
+        raise SystemExit(f"Invalid TALLYSTICK_CORE: {wanted!r}. Expected yes or no.")
     return wanted == "yes" or (not wanted and can_compile())
 
 

@@ -75,7 +75,7 @@ def _bounds() -> str:
             is_wide = name.endswith("_NS") or value > limits.MAX_U32
             found = "u128" if value > limits.MAX_U64 else "u64" if is_wide else "usize"
             lines += f"pub const {name}: {_COUNTED_AS.get(name, found)} = {value:_};\n"
-    return f"""//! Sizes and bounds; `limits.py` has the reasons. {_BY}
+    return f"""//! Sizes and limits, explained in `limits.py`. {_BY}
 
 {lines}"""
 
@@ -83,7 +83,10 @@ def _bounds() -> str:
 def _numbers() -> str:
     """Returns the Rust source for record kinds, table numbers, flags and enums."""
     documented = {kind: _summary(record) for kind, record in records.RECORD_TYPES.items()}
-    kinds = ((kind, documented.get(kind, "Continues the head before it.")) for kind in records.Kind)
+    kinds = (
+        (kind, documented.get(kind, "A continuation of the preceding head record."))
+        for kind in records.Kind
+    )
     tables = ((row.TABLE, _summary(row)) for row in state_rows.ROW_TYPES.values())
     return f"""//! Numbers that stand in records and rows. {_BY}
 
@@ -145,7 +148,7 @@ pub enum {values.__name__} {{
 {members}}}
 
 impl {values.__name__} {{
-    /// What a number stands for, if anything.
+    /// Returns the variant with this number, or `None` if it is unknown.
     #[inline]
     pub const fn from_number(number: u16) -> Option<Self> {{
         match number {{
@@ -178,9 +181,9 @@ def _rules() -> str:
         .replace("True", "true")
         .replace("False", "false")
     )
-    return f"""//! What versions of the rules change. {_BY}
+    return f"""//! Differences between rules versions. {_BY}
 
-/// The version from which on the state says when the ledger changed over.
+/// The first rules version for which the state records when the upgrade took effect.
 pub const THIRD: u16 = {THIRD};
 
 /// {_summary(Rules)}
@@ -189,13 +192,13 @@ pub struct Rules {{
 {members}}}
 
 impl Rules {{
-    /// What ended before a ledger changed over to version 3 goes on by these.
+    /// Version 2, which still governs anything that ended before the upgrade to version 3.
     pub const SECOND: Self = Self::VERSIONS[THIRD as usize - 2];
 
-    /// All that there are.
+    /// All supported versions, oldest first.
     const VERSIONS: [Self; {len(versions)}] = [{values}];
 
-    /// A version, if this release knows it.
+    /// Returns the rules of a version, or `None` if this release does not support it.
     pub fn of(version: u16) -> Option<Self> {{
         let found = Self::VERSIONS.iter().find(|rules| rules.version == version);
         found.copied()
@@ -212,20 +215,20 @@ def _records() -> str:
     ]
     tagged = (each for each in types if each.HISTORY_TAG != Record.HISTORY_TAG)
     tags = [f"kind::{each.KIND.name} => {each.HISTORY_TAG},\n" for each in tagged]
-    return f"""//! The own fields of each record kind. {_BY}
+    return f"""//! The fields of each record kind. {_BY}
 
 use super::layout::Head;
 use super::record::RecordView;
 use super::{{numbers::*, Id16}};
 
-/// The accounts that a record names, where it does.
+/// Returns the IDs of the accounts that a record refers to directly.
 pub fn accounts_of(record: RecordView<'_>) -> [Option<Id16>; 2] {{
     match record.kind() {{
         {"".join(accounts)}_ => [None, None],
     }}
 }}
 
-/// The number of a kind in the history index.
+/// Returns the tag that identifies a record kind in the history index.
 #[inline]
 pub fn history_tag(record_kind: u16) -> u8 {{
     match record_kind {{
@@ -297,23 +300,23 @@ def _rows() -> str:
         if field.is_number and field.size == _INTEGER_BYTES
     )
     readers = "".join(f"{_readers(types.get(each))},\n" for each in numbers)
-    return f"""//! The content of each state row; references are ids. {_BY}
+    return f"""//! The encoding of each state row. Rows refer to each other by ID. {_BY}
 
 use super::bytes::{{array_at, id16_at, u128_at, u16_at, u32_at, u64_at, Id16}};
 use super::layout::{{check_row, flag_of, known, Readers, RowError}};
 use super::numbers::*;
 
-/// Bytes of a row's content, by table number; 0 where there is no such table. Of a list these are
-/// its first: the ids follow.
+/// Size of an encoded row by table number, or 0 for an unused number. For a LIST row, this
+/// excludes the IDs that follow.
 pub const ROW_BYTES: [usize; {len(numbers)}] = [{sizes}];
 
-/// Bytes of a row's key, with which its content begins.
+/// Size of the key at the start of a row, by table number.
 pub const KEY_BYTES: [usize; {len(numbers)}] = [{keys}];
 
-/// Who may read the rows of a table.
+/// Read access rules, by table number.
 pub const READERS: [Readers; {len(numbers)}] = [{readers}];
 
-/// What the rows of a table are ordered by, as bytes that compare in the same way.
+/// Returns a row's key as bytes that sort in the table's order.
 pub fn key_of(table: u16, row: &[u8]) -> Vec<u8> {{
     let integer: Option<usize> = match table {{
         {integers}_ => None,
@@ -387,19 +390,19 @@ pub struct {name} {{
 {"".join(fields)}}}
 
 impl {name} {{
-    /// Bytes of its content.
+    /// Size of the encoded row.
     pub const BYTES: usize = {layout.size};
 
-    /// Its content.
+    /// Returns the row's canonical encoding.
     pub fn encode(&self) -> [u8; Self::BYTES] {{
         let mut row = [0; Self::BYTES];
         {"".join(writes)}row
     }}
 
-    /// Reads the content of a row.
+    /// Decodes a row.
     ///
     /// # Errors
-    /// [`RowError`] unless it is what `encode` makes of some row.
+    /// [`RowError`] if the bytes are not a canonical encoding.
     pub fn decode(row: &[u8]) -> Result<Self, RowError> {{
         check_row(row, Self::BYTES, &[{reserved}])?;
         Ok(Self {{ {"".join(reads)} }})

@@ -189,11 +189,22 @@ class Steps(LoadTestShape):
 def add_options(parser: Any) -> None:  # noqa: ANN401 - locust's own
     """Adds Tallystick's options to Locust's command line."""
     group = parser.add_argument_group("Tallystick")
-    group.add_argument("--singles", type=int, default=20_000, help="Transfers to sign in advance.")
-    group.add_argument("--bulks", type=int, default=20, help="Bulk envelopes to sign in advance.")
-    group.add_argument("--bulk-users", type=int, default=1, help="Of all users, send bulk.")
-    group.add_argument("--user-rate", type=float, default=0, help="Transfers a second and user.")
-    group.add_argument("--steps", default="", help="Users of each step, as 8,16,32.")
+    group.add_argument(
+        "--singles",
+        type=int,
+        default=20_000,
+        help="Number of single-transfer envelopes to sign in advance.",
+    )
+    group.add_argument(
+        "--bulks", type=int, default=20, help="Number of bulk envelopes to sign in advance."
+    )
+    group.add_argument(
+        "--bulk-users", type=int, default=1, help="Number of users that send bulk envelopes."
+    )
+    group.add_argument(
+        "--user-rate", type=float, default=0, help="Transfers per second per user; 0 for no limit."
+    )
+    group.add_argument("--steps", default="", help="Number of users in each step, such as 8,16,32.")
     group.add_argument("--step-s", type=float, default=10, help="Length of a step in seconds.")
 
 

@@ -151,7 +151,7 @@ def _check_word(text: str) -> str:
 
 def _check_principal(name: str) -> str:
     if not _NAME.fullmatch(name):
-        raise ValueError(f"must have 1 to 32 letters a-z, digits and dashes, unlike {name!r}")
+        raise ValueError(f"must be 1 to 32 characters from a-z, 0-9 and dashes, not {name!r}")
     return name
 
 
@@ -221,7 +221,7 @@ def _plan(text: str, lines: _PlanLines) -> Plan:
     )
     for name in plan.principals:
         if plan.principals.count(name) > 1:
-            raise SavedTextError(f"two principals are called {name}; choose another name for one")
+            raise SavedTextError(f"duplicate principal name {name}; rename one of them")
     return plan
 
 
@@ -233,13 +233,13 @@ def _steps(text: str, symbol: str, said: object, units: Mapping[str, int]) -> in
     keys = ("business-units", "budgets", symbol)
     if symbol not in units:
         known = did_you_mean(symbol, units)
-        raise toml_error(text, keys, f"is in a unit that [units] does not have{known}")
+        raise toml_error(text, keys, f"uses a unit that is not listed in [units]{known}")
     if type(said) is not int and not isinstance(said, str):
         raise toml_error(text, keys, 'must be an amount in quotes, such as "1000"')
     try:
         amount = parse_amount(str(said), units, unit=symbol, example=symbol)
     except InvalidArgument as error:
-        reason = f"is not an amount: {error.details} {error.advice.removesuffix('.')}"
+        reason = f"is not a valid amount: {error.details} {error.advice.removesuffix('.')}"
         raise toml_error(text, keys, reason) from error
     if amount.symbol != symbol:
         raise toml_error(text, keys, f"must be an amount of {symbol}, not of {amount.symbol}")
@@ -269,7 +269,7 @@ class Journal:
             return cls(path)
         steps = read_json(path)
         if not isinstance(steps, dict):
-            raise ConfigurationError(f"{path} is not a journal.")
+            raise ConfigurationError(f"{path} is not a valid journal file.")
         return cls(path, steps)
 
     def note(self, step: str, sealed: bytes, made: bytes, *, done: bool) -> None:
@@ -334,9 +334,9 @@ class SetUp:
         registered = decode(bytes(Envelope.parse(sealed).records))
         if isinstance(registered, Unit) and registered.exponent != self.plan.units[symbol]:
             raise ConfigurationError(
-                f"The plan gives {symbol} {self.plan.units[symbol]} decimals, but it is registered "
-                f"with {registered.exponent}, for good.",
-                advice="Correct the plan, or register a unit of another name.",
+                f"The plan gives {symbol} {self.plan.units[symbol]} decimals, but it is "
+                f"registered with {registered.exponent}, which cannot be changed.",
+                advice="Correct the plan, or register a unit with a different symbol.",
             )
 
     def _registered(self, name: str) -> Signer:

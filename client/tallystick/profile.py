@@ -103,9 +103,9 @@ class Profile(BaseSettings):
     @model_validator(mode="after")
     def _be_explicit(self) -> "Profile":
         if (self.ca is None) != self.insecure:
-            raise ValueError("name either ca or insecure = true")
+            raise ValueError("set exactly one of ca and insecure = true")
         if self.genesis is None and self.ledger_id is None:
-            raise ValueError("name genesis or ledger_id")
+            raise ValueError("set genesis or ledger_id")
         return self
 
     @classmethod
@@ -135,13 +135,13 @@ class Profile(BaseSettings):
             text = ""  # probably a DER certificate
         if _PEM not in text:
             raise ConfigurationError(
-                f"{self.ca} has no certificate in PEM, which begins with {_PEM}.",
-                advice="Take the ca.pem that came with the nodes.",
+                f"{self.ca} contains no PEM certificate, which would begin with {_PEM}.",
+                advice="Use the ca.pem that was created with the nodes.",
             )
         if text.count(_PEM) != text.count(_PEM_END):
             raise ConfigurationError(
-                f"{self.ca} is cut off: a certificate in it has no {_PEM_END}.",
-                advice="Take the ca.pem that came with the nodes.",
+                f"{self.ca} is truncated: a certificate is missing its {_PEM_END} line.",
+                advice="Use the ca.pem that was created with the nodes.",
             )
         return text.encode()
 
@@ -167,7 +167,7 @@ class Profile(BaseSettings):
         if named and named != genesis.ledger_id:
             raise ConfigurationError(
                 f"{self.genesis} is not the genesis of ledger {self.ledger_id}.",
-                advice="Remove one of the two lines, or take the right file.",
+                advice="Remove either genesis or ledger_id, or use the correct genesis file.",
             )
         return genesis.ledger_id
 
@@ -207,17 +207,16 @@ def load_profile(path: Path | str | None = None) -> Profile:
     lines = {} if file is None else _lines(file, text)
     if file is None and not _has_endpoints():
         raise ConfigurationError(
-            f"No ledger is named: there is no {FILE_NAME} here or in {_USER_DIRECTORY}, and no "
-            f"{CLUSTER_DIRECTORY} here.",
-            advice="Run `tallystick cluster up` to start a ledger on this machine, or name a "
-            "profile: --profile FILE.",
+            f"No profile found: there is no {FILE_NAME} in the current directory or in "
+            f"{_USER_DIRECTORY}, and no {CLUSTER_DIRECTORY} in the current directory.",
+            advice="Run `tallystick cluster up` to start a local ledger, or pass --profile FILE.",
         )
     try:
         return Profile(**lines)  # type: ignore[arg-type]  # checked by pydantic, line by line
     except ValidationError as error:
         found = complaint(Profile, error.errors(), path=file or "", text=text, variables=os.environ)
         raise ConfigurationError(
-            f"The profile is not usable: {found}.",
+            f"Invalid profile: {found}.",
             advice=f"Correct {file or 'the variables of the environment'}.",
         ) from error
 
@@ -317,9 +316,9 @@ def _lines(file: Path, text: str) -> dict[str, object]:
         else:
             lines = parse_toml(text)
     except SavedTextError as error:
-        raise ConfigurationError(f"The profile {file} is not usable: {error}.") from error
+        raise ConfigurationError(f"Invalid profile {file}: {error}.") from error
     except (KeyError, TypeError) as error:
-        raise ConfigurationError(f"{file} does not describe a cluster: {error}.") from error
+        raise ConfigurationError(f"Invalid cluster file {file}: {error}.") from error
     paths = {name: lines[name] for name in _PATHS if isinstance(lines.get(name), str)}
     return lines | {
         name: file.parent / Path(str(said)).expanduser() for name, said in paths.items()

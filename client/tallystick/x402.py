@@ -186,7 +186,9 @@ class X402Payment:
         except (LedgerError, LookupError, RecursionError, TypeError, ValueError) as error:
             raise InvalidArgument(f"Invalid x402 payment for this ledger: {error}.") from error
         if not isinstance(record, Reserve) or len(principal) != ID_BYTES:
-            raise InvalidArgument("A payment is a RESERVE with its signer's principal.")
+            raise InvalidArgument(
+                "Invalid x402 payment: expected a RESERVE and its signer's 16-byte principal."
+            )
         said = envelope.header
         hold = HoldId(object_id(ledger_id, principal, said.envelope_id, head.index))
         return cls(data, ledger_id, principal, hold, record, said.valid_until_ns, said.signer)
@@ -240,7 +242,7 @@ class X402Scheme:
         unit = next((entry.unit for entry in entries if entry.id == self._account), "")
         if not unit:
             raise InvalidArgument(
-                f"The address book has no account {self._account.hex()}, so its unit is not known."
+                f"Account {self._account.hex()} is not in the address book, so its unit is unknown."
             )
         symbol, decimals = ids.decimals(unit)
         self._unit = ids.unit(unit)
@@ -274,7 +276,7 @@ class X402Scheme:
             card = bytes.fromhex(said["card"]) if quote is None else NO_ID
             maximum = int(requirements.amount)
         except (LookupError, TypeError, ValueError) as error:
-            raise InvalidArgument(f"The offer cannot be read: {error!r}.") from error
+            raise InvalidArgument(f"Invalid x402 offer: {error!r}.") from error
         priced_by = QuoteId(NO_ID) if quote is None else quote.id
         terms = build(CardTerms, CardId(card), *names, overrun=Overrun.CAP, quote=priced_by)
         until_ns = TimestampNs(id_time_ns(draft.envelope_id) + life_s * _NS_PER_S)

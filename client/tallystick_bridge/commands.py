@@ -15,9 +15,9 @@ from tallystick_bridge.relayer import run as run_agent
 from tallystick_bridge.settings import FILE_NAME, Settings
 from tallystick_bridge.status import RouteStatus, read_status
 
-app = typer.Typer(no_args_is_help=True, help="Run an agent that carries payments between ledgers.")
+app = typer.Typer(no_args_is_help=True, help="Run a relayer that carries payments between ledgers.")
 
-_File = Annotated[Path, typer.Argument(help="The agent's settings.")]
+_File = Annotated[Path, typer.Argument(help="The relayer's settings file.")]
 _SHOWN: Final = 50
 
 
@@ -28,7 +28,7 @@ def run(file: _File = Path(FILE_NAME)) -> None:
     settings = Settings.load(file)
     routes = counted(len(settings.routes), "route")
     run_agent(
-        settings, ready=lambda url: typer.echo(f"Serving {routes} at {url}. Ctrl-C stops it.")
+        settings, ready=lambda url: typer.echo(f"Serving {routes} at {url}. Press Ctrl-C to stop.")
     )
 
 
@@ -38,7 +38,9 @@ def status(
     lost_days: Annotated[
         int,
         typer.Option(
-            min=0, max=400, help="Also search so many days for holds that were paid and expired."
+            min=0,
+            max=400,
+            help="Also search this many past days for holds that were paid but expired uncaptured.",
         ),
     ] = 0,
     as_json: JsonOption = False,
@@ -54,19 +56,19 @@ def status(
     ]
     unread = [each for each in found if each.route is None]
     summary = (
-        f"{len(items):,} under way, {len(urgent):,} waiting for a person{' (!)' * bool(urgent)}."
+        f"{len(items):,} in progress, {len(urgent):,} needing attention{' (!)' * bool(urgent)}."
     )
     Report(
         {"routes": [_as_data(each) for each in found], "needs_person": len(urgent)},
-        summary + f" Not read: {counted(len(unread), 'route')}." * bool(unread),
+        summary + f" Could not read {counted(len(unread), 'route')}." * bool(unread),
         [(each.name, (each.obstacle and f"stopped: {each.obstacle}") or "open") for each in found],
         tables=[
             Table(
-                ("route", "account", "balance>", "on hold for it>", "can pay>"),
+                ("route", "account", "balance>", "incoming holds>", "can pay>"),
                 [row for each in found for row in _positions(each)],
             ),
             Table(
-                ("route", "under way", "amount>", "age>", "state"),
+                ("route", "in progress", "amount>", "age>", "state"),
                 rows,
                 note="--json lists all of them." * (len(items) > len(rows)),
             ),

@@ -60,7 +60,9 @@ class Ledger:
             profile, key=key_file(own.key), read_deadline_s=limits.LEDGER_DEADLINE_S
         )
         if self.client.genesis is None:
-            raise ConfigurationError(f"The profile {profile} names no genesis; receipts need it.")
+            raise ConfigurationError(
+                f"The profile {profile} has no genesis, which is required for receipts."
+            )
         self.genesis = self.client.genesis
         self.spender = self.client.signer
         if own.spend_key is not None:
@@ -135,8 +137,8 @@ async def retrying(what: str = "") -> AsyncIterator[None]:
         raise
     except TallystickError as error:
         if what:
-            LOG.warning("%s waits: %s: %s", what, error.code, error.details)
+            LOG.warning("%s will be retried: %s: %s", what, error.code, error.details)
         await asyncio.sleep(limits.AWAY_RETRY_S if error.retryable else limits.POSITION_EVERY_S)
     except Exception:  # one bad response must not stop the other routes and holds
-        LOG.exception("%s has failed, and is tried again.", what or "A request")
+        LOG.exception("%s failed and will be retried.", what or "A request")
         await asyncio.sleep(limits.POSITION_EVERY_S)

@@ -11,13 +11,13 @@ from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram
 
 _PREFIX: Final = "tallystick_bridge_"
 GAUGES: Final = {
-    "open": "1 while the route makes offers",
-    "ledger_away": "1 while a ledger of the route does not answer",
-    "room": "How many of the largest payments the funds and limits allow",
-    "under_way": "Open holds",
-    "waiting": "Open holds that something holds up",
+    "open": "1 if the route is making offers, else 0",
+    "ledger_away": "1 if one of the route's ledgers is unreachable, else 0",
+    "room": "Number of maximum-size payments that the funds and limits allow",
+    "under_way": "Number of open holds",
+    "waiting": "Number of open holds whose payment is blocked",
     "oldest_seconds": "Age of the oldest open hold",
-    "refunds_waiting": "Refunds that are not passed on yet",
+    "refunds_waiting": "Number of refunds not yet forwarded to payers",
 }
 ALARMS: Final = ("paid_not_captured", "expired", "too_many_returns")
 
@@ -32,13 +32,22 @@ class Metrics:
             for name, text in GAUGES.items()
         }
         self.payments = Counter(
-            f"{_PREFIX}payments", "By how they ended", ["route", "outcome"], registry=registry
+            f"{_PREFIX}payments",
+            "Finished payments, by outcome",
+            ["route", "outcome"],
+            registry=registry,
         )
         self.alarms = Counter(
-            f"{_PREFIX}alarms", "What needs a person", ["route", "kind"], registry=registry
+            f"{_PREFIX}alarms",
+            "Events that need an operator's attention, by kind",
+            ["route", "kind"],
+            registry=registry,
         )
         self.arrival = Histogram(
-            f"{_PREFIX}arrival_seconds", "From a hold to its payment", ["route"], registry=registry
+            f"{_PREFIX}arrival_seconds",
+            "Time from detecting a hold to paying the payee",
+            ["route"],
+            registry=registry,
         )
 
 

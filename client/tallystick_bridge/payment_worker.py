@@ -193,7 +193,7 @@ class PaymentWorker:
                 continue
             self._forget(each)
             if each.is_paid and row is not None and row.status is not HoldStatus.CAPTURED:
-                self._alarm("paid_not_captured", each, "is paid, but ended without a capture")
+                self._alarm("paid_not_captured", each, "was paid, but closed without a capture")
             elif each.cause and row is not None and row.status is HoldStatus.EXPIRED:
                 self._alarm("expired", each, "has expired")
         return bool(stopped(source, account))
@@ -237,7 +237,7 @@ class PaymentWorker:
                 self._risk(each, each.at_risk + amount)
                 fitting.append(each)
             elif not fitting:  # otherwise this round frees up room
-                self._wait(each, "too much is paid and not captured")
+                self._wait(each, "paid but uncaptured holds have reached max_in_flight")
         return fitting
 
     async def _affordable(self, payments: list[_Payment]) -> list[_Payment]:
@@ -285,7 +285,7 @@ class PaymentWorker:
                 refused.append((each, result.code))
             elif each.done is None:
                 each.reason = None
-                self._wait(each, f"the history of {route.target} lacks its transfer")
+                self._wait(each, f"its transfer is missing from the history of {route.target}")
         return refused
 
     async def _look_up(self, payments: list[_Payment], until_ns: int = 0) -> None:
@@ -311,7 +311,7 @@ class PaymentWorker:
         receipt = await self._here.send([end for _, end in ending], decided_ns=now_ns)
         for (each, end), result in zip(ending, receipt.results, strict=True):
             if result.code not in _ENDED:
-                self._wait(each, f"{self._route.source} cannot end the hold: {result.code.name}")
+                self._wait(each, f"{self._route.source} cannot close the hold: {result.code.name}")
                 continue
             self._risk(each, 0)
             each.is_ended, each.due_s = True, time.monotonic() + limits.RETRY_FIRST_S
@@ -327,7 +327,11 @@ class PaymentWorker:
         if done is None or row is None:
             return None
         if not payment.is_paid:
-            self._wait(payment, f"record {done.sequence} on {self._there.name} pays something else")
+            self._wait(
+                payment,
+                f"record {done.sequence} on {self._there.name} does not match the hold's "
+                "destination",
+            )
             return None
         self._risk(payment, done.amount)
         return Capture(
@@ -339,7 +343,9 @@ class PaymentWorker:
 
     def _wait(self, payment: _Payment, cause: str) -> None:
         if cause != payment.cause:
-            LOG.warning("Hold %s of %s waits: %s.", payment.hold.hex(), self._route.name, cause)
+            LOG.warning(
+                "Hold %s of %s is blocked: %s.", payment.hold.hex(), self._route.name, cause
+            )
         payment.delay_s = min(2 * payment.delay_s or limits.RETRY_FIRST_S, limits.RETRY_MAX_S)
         payment.cause, payment.due_s = cause, time.monotonic() + payment.delay_s
 

@@ -180,7 +180,7 @@ class Refunds:
             metrics.ended("REFUNDED")
         elif code is not Code.REFERENCE_USED and is_first:
             said = returned.sequence, self._there.name, code.name
-            LOG.warning("Refund %d on %s cannot be passed on: %s.", *said)
+            LOG.warning("Failed to forward refund %d on %s: %s.", *said)
         return code in (Code.OK, Code.REFERENCE_USED)
 
     def _note(self, entry: HistoryRecord) -> Returned | None:

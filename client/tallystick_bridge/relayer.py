@@ -177,13 +177,13 @@ async def _observe(route: Route, metrics: RouteMetrics) -> None:
             obstacle = route.obstacle(position)
             metrics.set(ledger_away=0, room=position.room // route.terms.most)
         except TallystickError as error:
-            obstacle = f"a ledger does not answer ({error.code})"
+            obstacle = f"a ledger is unreachable ({error.code})"
             metrics.set(ledger_away=1)
         metrics.set(open=not obstacle)
         if obstacle and obstacle != said:
-            LOG.warning("Route %s makes no offers: %s.", route.name, obstacle)
+            LOG.warning("Route %s is not making offers: %s.", route.name, obstacle)
         elif said and not obstacle:
-            LOG.info("Route %s makes offers again.", route.name)
+            LOG.info("Route %s is making offers again.", route.name)
         said = obstacle
         await asyncio.sleep(limits.POSITION_EVERY_S)
 
@@ -194,7 +194,7 @@ async def _serve(stack: AsyncExitStack, app: web.Application, address: str) -> s
     Raises:
         ConfigurationError: The address is in use, or does not belong to this machine.
     """
-    listening, url = listen(address, "The agent", "Choose another address in its settings.")
+    listening, url = listen(address, "The relayer", "Choose another address in its settings.")
     runner = web.AppRunner(app, access_log=None, shutdown_timeout=1, keepalive_timeout=30)
     await runner.setup()
     stack.push_async_callback(runner.cleanup)

@@ -150,11 +150,11 @@ class Route:
                 valid_until_ns=0,
             )
             if self.max_in_flight < most:
-                raise InvalidArgument("max_in_flight is less than max_amount.")
+                raise InvalidArgument("max_in_flight must be at least max_amount.")
             longest_s = here.genesis.hold_max_lifetime_ns // limits.NS_PER_S
             if self.terms.margin_s + limits.MIN_MARGIN_S > longest_s:
                 raise InvalidArgument(
-                    f"margin_hours must be below {longest_s / 3_600:g}, the longest life of a hold "
+                    f"margin_hours must be below {longest_s / 3600:g}, the maximum hold lifetime "
                     f"on {here.name}."
                 )
 
@@ -265,7 +265,9 @@ def check_accounts(settings: Settings, ledgers: dict[str, Ledger]) -> None:
     Uses only the address books. An account can be one route's source and another's target.
     """
     if len({each.client.ledger_id for each in ledgers.values()}) < len(ledgers):
-        raise ConfigurationError(f"{settings.file}: two ledgers have profiles of the same ledger.")
+        raise ConfigurationError(
+            f"{settings.file}: two entries under ledgers refer to the same ledger."
+        )
     users: dict[tuple[str, AccountId], str] = {}
     for name, route in settings.routes.items():
         for role, place in (("from", route.source), ("to", route.target)):
@@ -273,7 +275,9 @@ def check_accounts(settings: Settings, ledgers: dict[str, Ledger]) -> None:
                 account, _, ledger = place.partition("@")
                 other = users.setdefault((role, ledgers[ledger].book.account(account)), name)
                 if other != name:
-                    raise InvalidArgument(f"routes.{other} has this account there, too.")
+                    raise InvalidArgument(
+                        f"routes.{other} already uses this account in the same role."
+                    )
 
 
 async def open_route(settings: Settings, name: str, ledgers: dict[str, Ledger]) -> Route:
@@ -290,13 +294,17 @@ async def open_route(settings: Settings, name: str, ledgers: dict[str, Ledger]) 
         with _line(settings, f"ledgers.{ledger.name}"):
             (key,) = await ledger.client.rows.get(KeyRow, [signer.public_key])
             if key is None or key.scope not in (scope, Scope.OWNER):
-                raise InvalidArgument(f"routes.{name} needs a {scope.name} or OWNER key there.")
+                raise InvalidArgument(
+                    f"routes.{name} needs a {scope.name} or OWNER key on this ledger."
+                )
         with _line(settings, f"routes.{name}.{role}"):
             account = ledger.book.account(place.partition("@")[0])
             row = await _own_account(ledger, account)
             (unit,) = await ledger.client.confirmed.rows(UnitRow, [row.unit])
             if unit is None or row.flags & (AccountFlags.ISSUANCE | AccountFlags.GRANT):
-                raise InvalidArgument("this is not an ordinary account.")
+                raise InvalidArgument(
+                    "must be an ordinary account, not an issuance or grant account."
+                )
         return End(ledger, account, unit)
 
     source, target, status = await asyncio.gather(
@@ -311,12 +319,14 @@ async def open_route(settings: Settings, name: str, ledgers: dict[str, Ledger]) 
             raise InvalidArgument(f"must be a second account in {target.unit.symbol}.")
         netting = await there.client.netting.get(spare.unit)
         if netting is not None and all(each.account != route.spare for each in netting.members):
-            raise InvalidArgument("must be a member of the unit's netting, or nothing goes back.")
+            raise InvalidArgument(
+                "must be a member of the unit's netting, or payments cannot be returned."
+            )
     if status.rules_version < _DESTINATIONS_SINCE:
         raise ConfigurationError(
-            f"{here.name} follows version {status.rules_version} of the rules, in which holds name "
-            "no destination.",
-            advice="Its operators change it over: tallystick rules upgrade.",
+            f"{here.name} uses rules version {status.rules_version}, which does not support "
+            "cross-ledger holds.",
+            advice="Its operators can upgrade it: tallystick rules upgrade.",
         )
     return route
 
@@ -325,7 +335,7 @@ async def _own_account(ledger: Ledger, account: AccountId) -> AccountRow:
     row = await ledger.client.accounts.get(account)
     if row is None or row.owner != ledger.client.principal:
         name = ledger.book.account_name(account)
-        raise InvalidArgument(f"the owner of the key has no account {name} on {ledger.name}.")
+        raise InvalidArgument(f"the key's owner has no account {name} on {ledger.name}.")
     return row
 
 
@@ -333,11 +343,13 @@ def _rate(text: str | None, source: End, target: End) -> tuple[int, int]:
     """Parses a rate such as `1 USD = 0.92 EUR` into `(pays, gets)` in minor units."""
     here, there = source.unit.symbol, target.unit.symbol
     if text is None and here != there:
-        raise InvalidArgument(f"the units differ, so it is needed: '100 {here} = 710 {there}'.")
+        raise InvalidArgument(
+            f"a rate is required because the units differ, such as '100 {here} = 710 {there}'."
+        )
     left, _, right = (f"1 {here} = 1 {there}" if text is None else text).partition("=")
     pays, gets = source.steps(left), target.steps(right)
     if not pays or not gets:
-        raise InvalidArgument("no side of it can be zero.")
+        raise InvalidArgument("neither side of the rate can be zero.")
     return pays, gets
 
 

@@ -56,7 +56,7 @@ def _not_blank(value: object) -> object:
 
 def _text(value: object) -> object:
     if not isinstance(value, str):
-        raise ValueError('must be text, to be exact: "0.15 USD"')  # noqa: TRY004 - pydantic's
+        raise ValueError('must be a quoted string, such as "0.15 USD", to avoid rounding')  # noqa: TRY004 - pydantic's
     return value
 
 
@@ -158,9 +158,14 @@ class Settings(Section):
         for name, route in self.routes.items():
             for ledger, count in Counter(route.ledgers).items():
                 if ledger not in self.ledgers:
-                    raise ValueError(f"routes.{name} names {ledger!r}, which is not under ledgers")
+                    raise ValueError(
+                        f"routes.{name} refers to {ledger!r}, which is not defined under ledgers"
+                    )
                 if count > 1:
-                    raise ValueError(f"routes.{name} begins and ends on {ledger}")
+                    raise ValueError(
+                        f"routes.{name} must connect two different ledgers, but both ends are on "
+                        f"{ledger}"
+                    )
         return self
 
     @classmethod

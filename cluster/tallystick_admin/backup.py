@@ -102,7 +102,9 @@ def _survey(client: Client, needed: int) -> tuple[list[str], int]:
     while True:
         nodes = client.rules(deadline_s=ANSWER_WITHIN_S).nodes
         if len(nodes) < needed:
-            raise BackupError(f"{len(nodes)} nodes answer, and {needed} have to sign the log")
+            raise BackupError(
+                f"only {len(nodes)} nodes are reachable, but {needed} must sign the log"
+            )
         found = sorted((each.role == "leader", each.address) for each in nodes)
         sizes = sorted((each.tree_size for each in nodes), reverse=True)
         newest = newest or sizes[0]
@@ -118,7 +120,7 @@ def _blocks(
     while writer.tree_size < end and not writer.is_full:
         page = client.proofs.blocks(writer.next_sequence, endpoint=endpoint)
         if not page:
-            raise BackupError("it lacks a part of the log")
+            raise BackupError("the node is missing part of the log")
         for each in page:
             yield each
             if writer.tree_size >= end or writer.is_full:
@@ -146,5 +148,5 @@ def _signed(client: Client, backup: Backup, writer: Writer, quorum: int | None) 
             cosigners = len(checkpoints.check(found, genesis, membership).cosigners)
         if cosigners >= needed:
             return found
-    why = f"; {others} have signed another one" if others else ""
-    raise BackupError(f"{cosigners} nodes have signed this log, and {needed} have to{why}")
+    why = (f"; {others} signed a different log") if others else ""
+    raise BackupError(f"only {cosigners} nodes signed this log, but {needed} are required{why}")

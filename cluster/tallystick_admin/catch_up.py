@@ -50,4 +50,4 @@ def catch_up(
             )
             return CaughtUp(len(there), copied, size_bytes)
         time.sleep(POLL_S)
-    raise NodeFailedError(f"node {raft_id} ended: {log_tail(layout, raft_id)}")
+    raise NodeFailedError(f"node {raft_id} exited: {log_tail(layout, raft_id)}")

@@ -55,12 +55,16 @@ class Nodes:
                 (host.strip("[]"), int(port)), timeout=_ANSWER_TIMEOUT_S
             ).encode("ascii")
         except (OSError, ValueError) as error:
-            raise ClusterError(f"node {member.raft_id} does not answer") from error
+            raise ClusterError(f"node {member.raft_id} is unreachable") from error
         if pki.transport_identity(shown) != member.transport_identity:
-            raise ClusterError(f"somebody else answers at {member.client_address}")
+            raise ClusterError(
+                f"the server at {member.client_address} presented an unexpected TLS key"
+            )
         # Otherwise a node could list other nodes' hosts and get a renewed certificate for them.
         if not is_good_certificate(shown, member.transport_identity, self.ca_pem):
-            raise ClusterError(f"node {member.raft_id} has a certificate of no known authority")
+            raise ClusterError(
+                f"the certificate of node {member.raft_id} is not signed by a trusted CA"
+            )
         return shown
 
     def offer(self, member: Member, certificates: Sequence[bytes]) -> None:
@@ -74,7 +78,7 @@ class Nodes:
         deadline_s = time.monotonic() + _NAMED_WITHIN_S
         while self._offer(member, request) < len(offered):
             if time.monotonic() > deadline_s:
-                raise ClusterError(f"node {member.raft_id} does not take the certificate")
+                raise ClusterError(f"node {member.raft_id} did not accept the certificate")
             time.sleep(POLL_S)
 
     def _offer(self, member: Member, request: bytes) -> int:
@@ -87,7 +91,7 @@ class Nodes:
             try:
                 return int(call(request, timeout=_ANSWER_TIMEOUT_S).taken)
             except grpc.RpcError as error:
-                raise ClusterError(f"node {member.raft_id} does not answer") from error
+                raise ClusterError(f"node {member.raft_id} is unreachable") from error
 
 
 def authorities_in(pem: bytes) -> list[x509.Certificate]:
@@ -95,4 +99,4 @@ def authorities_in(pem: bytes) -> list[x509.Certificate]:
     try:
         return x509.load_pem_x509_certificates(pem)
     except ValueError as error:
-        raise CommandFailed("There is no certificate in PEM.") from error
+        raise CommandFailed("No valid PEM certificate was found in the file.") from error

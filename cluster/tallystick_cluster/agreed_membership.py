@@ -37,14 +37,14 @@ def who_runs(ca_pem: bytes, endpoints: Sequence[str]) -> GetStatusResponse:
     """
     found = all_statuses(ca_pem, endpoints)
     if not found:
-        raise ClusterError("no other node answers")
+        raise ClusterError("no other node is reachable")
     _require_changeable(found[0])
     return found[0]
 
 
 def _require_changeable(status: GetStatusResponse) -> None:
     if status.rules_version < _CHANGEABLE:
-        raise ClusterError("nodes can join and leave from version 3 of the ledger's rules on")
+        raise ClusterError("membership changes require rules version 3 or later")
 
 
 def agreed_membership(
@@ -77,11 +77,11 @@ def agreed_membership(
                     membership, members={each.raft_id: _reached(each, said) for each in members}
                 )
         if not said:
-            raise ClusterError("no node answers")
+            raise ClusterError("no node is reachable")
         if time.monotonic() > deadline_s:
             raise ClusterError(
-                "the nodes do not agree on who belongs to the ledger: wait until all have caught "
-                "up. If that does not help, one of them lies"
+                "the nodes do not agree on the membership: wait until all have caught up. If "
+                "this persists, one of them is faulty or malicious"
             )
         time.sleep(POLL_S)
 
@@ -99,12 +99,17 @@ def require_proof(client: Client, membership: Membership) -> None:
         if membership.number in proved:
             break
         if time.monotonic() > deadline_s:
-            raise ClusterError("the last change of the nodes is not proved yet: try again")
+            raise ClusterError(
+                "the latest membership change has not been signed by a majority yet: try again"
+            )
         time.sleep(POLL_S)
     # The proof contains only the nodes' current keys, not their pending ones.
     members = [replace(each, next_identity=b"") for each in membership.members.values()]
     if _keys(proved[membership.number].members.values()) != _keys(members):
-        raise ClusterError("a node names other nodes than a majority has signed: find out why")
+        raise ClusterError(
+            "a node reported a membership that differs from the one a majority signed: "
+            "investigate before continuing"
+        )
 
 
 def _said(genesis: Genesis, statuses: Sequence[GetStatusResponse]) -> Iterator[Membership]:

@@ -115,7 +115,7 @@ class ClusterLayout:
             content = json.loads((directory / CLUSTER_FILE).read_text())
         except FileNotFoundError as error:
             raise NoClusterError(
-                f"there is no cluster in {directory}; `tallystick cluster up` makes one"
+                f"no cluster found in {directory}; create one with `tallystick cluster up`"
             ) from error
         nodes = tuple(NodeAddress(**node) for node in content["nodes"])
         return cls(directory, content["origin"], nodes)
@@ -153,7 +153,7 @@ def free_addresses(count: int) -> list[str]:
                 addresses.append(f"{HOST}:{port}")
                 _NAMED_PORTS.append(port)
     if len(addresses) < count:
-        raise ClusterError(f"there are no {count} free ports on {HOST}")
+        raise ClusterError(f"failed to find {count} free ports on {HOST}")
     return addresses
 
 
@@ -195,7 +195,7 @@ def create_cluster(
     """
     if (directory / CLUSTER_FILE).exists():
         raise ClusterExistsError(
-            f"there is a cluster in {directory} already; choose another or remove it"
+            f"a cluster already exists in {directory}; remove it or choose another directory"
         )
     terms = terms or Terms(origin)
     _check(terms, entropy)

@@ -105,11 +105,11 @@ def start_node(
     directory = layout.node_directory(raft_id)
     if not directory.is_dir():
         raise NodeStateError(
-            f"there is no node {raft_id} in {layout.directory}; if its disk is lost, "
-            f"`tallystick node recover {directory}` brings it back"
+            f"node {raft_id} not found in {layout.directory}; if its disk is lost, run "
+            f"`tallystick node recover {directory}`"
         )
     if process_of(layout, raft_id) is not None:
-        raise NodeStateError(f"node {raft_id} runs already")
+        raise NodeStateError(f"node {raft_id} is already running")
     environment = launch_environment(os.environ) | (extra_env or {})
     with open(directory / LOG_FILE, "ab", opener=private) as log:
         process = subprocess.Popen(
@@ -154,7 +154,7 @@ def kill_node(layout: ClusterLayout, raft_id: int, signal_number: int = signal.S
     """
     process = process_of(layout, raft_id)
     if process is None:
-        raise NodeStateError(f"node {raft_id} does not run")
+        raise NodeStateError(f"node {raft_id} is not running")
     _send(process, signal_number)
     if signal_number == signal.SIGKILL:
         _wait_gone(process, STOP_TIMEOUT_S)
@@ -279,7 +279,9 @@ def wait_ready(layout: ClusterLayout, timeout_s: float = 30.0, *, nodes: int | N
         if len(statuses) >= wanted and len(leaders) == 1 and is_led:
             return leaders.pop()
         time.sleep(POLL_S)
-    message = f"no leader within {timeout_s:.0f} s; see {LOG_FILE} in the node directories"
+    message = (
+        f"no leader was elected within {timeout_s:.0f} s; see {LOG_FILE} in the node directories"
+    )
     if expired := _expired(layout):
         message = f"certificates have expired; renew them with `tallystick node renew`: {expired}"
     raise NotReadyError(message)
@@ -318,7 +320,9 @@ def wait_answer(layout: ClusterLayout, raft_id: int, timeout_s: float = START_TI
     address = next(node.client for node in layout.nodes if node.raft_id == raft_id)
     while time.monotonic() < deadline_s:
         if process_of(layout, raft_id) is None:
-            raise NodeFailedError(f"node {raft_id} ended at once: {log_tail(layout, raft_id)}")
+            raise NodeFailedError(
+                f"node {raft_id} exited during startup: {log_tail(layout, raft_id)}"
+            )
         if ask_status(layout, address, with_digest=False, timeout_s=POLL_S * 5) is not None:
             return True
         time.sleep(POLL_S)
@@ -330,7 +334,7 @@ def _running(layout: ClusterLayout, wanted: int) -> list[NodeAddress]:
     running = [node for node in layout.nodes if process_of(layout, node.raft_id) is not None]
     if len(running) < wanted:
         tails = (
-            f"node {node.raft_id} ended: {log_tail(layout, node.raft_id)}"
+            f"node {node.raft_id} exited: {log_tail(layout, node.raft_id)}"
             for node in layout.nodes
             if node not in running
         )

@@ -115,18 +115,18 @@ def remove_node(layout: ClusterLayout, raft_id: int) -> ClusterLayout:
     smaller = replace(layout, nodes=tuple(e for e in layout.nodes if e.raft_id != raft_id))
     membership = _membership(smaller, _newest(smaller))
     if raft_id not in membership.known:
-        raise ClusterError(f"the ledger has no node {raft_id}")
+        raise ClusterError(f"node {raft_id} is not a member of the ledger")
     is_ordered = any(
         step.raft_id == raft_id and step.role is NodeRole.GONE for step in membership.steps
     )
     if raft_id not in membership.gone and not is_ordered:
         _order(smaller, Node(NodeOperation.REMOVE, raft_id))
-    _wait(smaller, f"node {raft_id} is gone", lambda membership: raft_id in membership.gone)
+    _wait(smaller, f"node {raft_id} has left", lambda membership: raft_id in membership.gone)
     deadline_s = time.monotonic() + STEP_TIMEOUT_S
     # the node exits once its vote is no longer needed
     while process_of(layout, raft_id) is not None:
         if time.monotonic() > deadline_s:
-            raise NotReadyError(f"node {raft_id} is gone from the ledger, and still runs")
+            raise NotReadyError(f"node {raft_id} was removed from the ledger but is still running")
         time.sleep(POLL_S)
     _save(layout, smaller)
     return smaller
@@ -148,7 +148,7 @@ def _join(layout: ClusterLayout, on_copied: OnCopied) -> ClusterLayout:
         _bring_in(layout, larger, address, membership, on_copied)
     except (KeyboardInterrupt, CalledOffError):
         _call_off(larger, address.raft_id)
-        why = f"node {address.raft_id} was called off; the others are as before"
+        why = f"adding node {address.raft_id} was cancelled; the other nodes are unchanged"
         raise CalledOffError(why) from None
     return larger
 
@@ -181,9 +181,9 @@ def _bring_in(
         start_node(larger, raft_id)
     while raft_id not in (membership := _membership(layout, now := _newest(layout))).voters:
         if raft_id in membership.gone:
-            raise CalledOffError(f"operators have removed node {raft_id}")
+            raise CalledOffError(f"the operators have removed node {raft_id}")
         if process_of(larger, raft_id) is None:
-            raise NodeFailedError(f"node {raft_id} ended: {log_tail(larger, raft_id)}")
+            raise NodeFailedError(f"node {raft_id} exited: {log_tail(larger, raft_id)}")
         own = ask_status(larger, address.client)
         on_copied(own.applied_index if own else 0, now.commit_index)
         time.sleep(POLL_S)
@@ -282,8 +282,8 @@ def _wait(layout: ClusterLayout, what: str, condition: Callable[[Membership], bo
     while not condition(_membership(layout, _newest(layout))):
         if time.monotonic() > deadline_s:
             raise NotReadyError(
-                f"not within {STEP_TIMEOUT_S:.0f} s: {what}. More operators may have to sign: "
-                "`tallystick proposal list`"
+                f"timed out after {STEP_TIMEOUT_S:.0f} s waiting until {what}. More operators may "
+                "need to sign: see `tallystick proposal list`"
             )
         time.sleep(POLL_S)
 

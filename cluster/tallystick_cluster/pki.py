@@ -99,7 +99,7 @@ def node_name(raft_id: int) -> str:
         ValueError: `raft_id` is not in the range 1 to 2^64 - 1.
     """
     if not 1 <= raft_id <= MAX_RAFT_ID:
-        raise ValueError(f"a Raft id lies in 1 … 2^64 - 1, not {raft_id}")
+        raise ValueError(f"invalid Raft ID: {raft_id}. Expected a number from 1 to 2^64 - 1")
     return f"node-{raft_id}"
 
 
@@ -195,7 +195,7 @@ def grant_certificate(
     try:
         asked.verify_directly_issued_by(asked)
     except (InvalidSignature, TypeError, ValueError) as error:
-        raise ValueError("the certificate was not signed by its own key") from error
+        raise ValueError("the certificate request is not signed by its own key") from error
     own_name = node_name(raft_id)
     alternatives = _alternative_names([own_name, *names])
     return _sign(ca, own_name, asked.public_key(), alternatives, now_ns)
@@ -221,9 +221,11 @@ def renew_node_certificate(
         old.verify_directly_issued_by(_load_certificate(ca.certificate_pem))
         alternatives = old.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     except (InvalidSignature, TypeError, ValueError) as error:
-        raise ValueError("the certificate was signed by another authority") from error
+        raise ValueError(
+            "the certificate was signed by a different certificate authority"
+        ) from error
     except x509.ExtensionNotFound as error:
-        raise ValueError("the certificate is not that of a node") from error
+        raise ValueError("not a node certificate: it has no subject alternative names") from error
     if names is not None:
         own_name = str(old.subject.get_attributes_for_oid(NameOID.COMMON_NAME)[0].value)
         alternatives = _alternative_names([own_name, *names])
@@ -244,9 +246,9 @@ def replace_certificate(
     try:
         names = old.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     except x509.ExtensionNotFound as error:
-        raise ValueError("the certificate is not that of a node") from error
+        raise ValueError("not a node certificate: it has no subject alternative names") from error
     if old.subject != _common_name(node_name(raft_id)):
-        raise ValueError(f"the certificate is not that of node {raft_id}")
+        raise ValueError(f"the certificate does not belong to node {raft_id}")
     return _sign_again(ca, old, names, now_ns)
 
 
@@ -313,7 +315,7 @@ def transport_identity(certificate_pem: bytes) -> bytes:
     try:
         public_key = certificate.public_key()
     except UnsupportedAlgorithm as error:
-        raise ValueError("the certificate's key is of an unsupported kind") from error
+        raise ValueError("the certificate has an unsupported key type") from error
     spki = public_key.public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
     return hashlib.sha256(spki).digest()
 
@@ -412,7 +414,7 @@ def _load_key(key_pem: bytes) -> ec.EllipticCurvePrivateKey:
     key = load_pem_private_key(key_pem, password=None)
     if not isinstance(key, ec.EllipticCurvePrivateKey):
         raise ValueError(  # noqa: TRY004 - the content is wrong, not the argument's type
-            "the authority's key is not an elliptic-curve key"
+            "the CA's private key is not an elliptic-curve key"
         )
     return key
 

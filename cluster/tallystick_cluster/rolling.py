@@ -45,7 +45,7 @@ def _restart_nodes(layout: ClusterLayout, timeout_s: float) -> list[int]:
     for raft_id in waiting:
         if process_of(layout, raft_id) is None:
             raise NodeStateError(
-                f"node {raft_id} does not run, so no other one may stop: start it first"
+                f"node {raft_id} is not running: start it before a rolling restart"
             )
     restarted: list[int] = []
     while waiting:
@@ -68,7 +68,7 @@ def _wait_whole(layout: ClusterLayout, timeout_s: float, restarted: Sequence[int
         for state in states:
             if state.pid is None:
                 tail = log_tail(layout, state.raft_id)
-                raise NodeFailedError(f"node {state.raft_id} ended{rest}\n{tail}")
+                raise NodeFailedError(f"node {state.raft_id} exited{rest}\n{tail}")
         statuses = [state.status for state in states if state.status is not None]
         leaders = [status.raft_id for status in statuses if status.role == "leader"]
         # Compare with the previous poll's commit index: under load, the latest one is always ahead.
@@ -94,10 +94,10 @@ def _why(states: Sequence[NodeState], missing: Sequence[int], timeout_s: float) 
     """Describes why the cluster did not become healthy within the timeout."""
     silent = [state.raft_id for state in states if state.status is None]
     if silent:
-        return f"node {silent[0]} does not answer after {timeout_s:.0f} s"
+        return f"node {silent[0]} did not respond within {timeout_s:.0f} s"
     if missing:
         return f"node {missing[0]} has not caught up within {timeout_s:.0f} s"
-    return f"nobody leads after {timeout_s:.0f} s"
+    return f"no leader was elected within {timeout_s:.0f} s"
 
 
 def _rest(layout: ClusterLayout, restarted: Sequence[int]) -> str:

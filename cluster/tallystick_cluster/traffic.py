@@ -135,14 +135,16 @@ def submit_all(layout: ClusterLayout, messages: Iterable[bytes]) -> None:
                 if answer is not None and not (codes := codes_of(answer)) & UNDECIDED:
                     break
                 if time.monotonic() > deadline_s:
-                    raise ClusterError("nobody leads")
+                    raise ClusterError("timed out waiting for a leader to accept the setup records")
                 submit = None
                 success = {Code.OK, Code.DUPLICATE}  # the previous leader may have committed it
                 time.sleep(LEADER_POLL_S)
             if not codes <= success or any(answer.results):
                 names = ", ".join(sorted(code.name for code in codes))
                 results = answer.results[:64].hex()
-                raise ClusterError(f"set-up was refused: {names}, results {results}")
+                raise ClusterError(
+                    f"the ledger rejected the setup records: {names}, results {results}"
+                )
 
 
 def codes_of(answer: wire.SubmitResponse) -> set[Code]:

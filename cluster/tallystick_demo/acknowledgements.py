@@ -76,11 +76,15 @@ class AcknowledgementLog:
         if before is not None:
             self.repeats += 1
             if before != told:
-                self._contradict(digest, f"told {before}, then {told}")
+                self._contradict(digest, f"acknowledged as {before}, then as {told}")
             return
         self.told[digest] = told
         if told.first_sequence <= sent_after:
-            self._contradict(digest, f"sent after {sent_after} was told, placed before: {told}")
+            self._contradict(
+                digest,
+                f"sent after sequence number {sent_after} was acknowledged, but sequenced "
+                f"earlier: {told}",
+            )
         self._newest = max(self._newest, told.first_sequence)
         while self._waiting and self._waiting[0][0] <= len(self.told):
             future = heapq.heappop(self._waiting)[2]
@@ -92,7 +96,9 @@ class AcknowledgementLog:
         self.refused[code.name] += 1
         digest = header_digest(envelope)
         if digest in self.told:
-            self._contradict(digest, f"told {self.told[digest]}, then refused: {code.name}")
+            self._contradict(
+                digest, f"acknowledged as {self.told[digest]}, then rejected with {code.name}"
+            )
 
     async def until(self, count: int) -> None:
         """Waits until `count` envelopes have been acknowledged in total."""

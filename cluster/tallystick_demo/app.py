@@ -10,14 +10,15 @@ from tallystick_demo.economy.app import economy
 from tallystick_demo.report import Reporter
 from tallystick_demo.run import run_demo
 
-app = typer.Typer(help="Three nodes settle real usage and survive a kill.")
+app = typer.Typer(help="Settle real LLM usage on three local nodes and survive a leader crash.")
 
 
 @app.callback(invoke_without_command=True)
 def demo(
     context: typer.Context,
     requests: Annotated[
-        int, typer.Option(min=1, max=TRACE_ROWS, help="How many requests of the trace.")
+        int,
+        typer.Option(min=1, max=TRACE_ROWS, help="Number of requests to replay from the trace."),
     ] = TRACE_ROWS,
     in_flight: place.InFlight = place.DEFAULT_IN_FLIGHT,
     seed: place.Seed = place.DEFAULT_SEED,

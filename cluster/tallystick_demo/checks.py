@@ -29,7 +29,7 @@ def check(name: str, text: str, problems: Iterable[str], *, count: int = 1) -> C
     """
     found = list(problems)
     if not count:
-        found.append("there was nothing to look at")
+        found.append("no data to check")
     if not found:
         return Check(name, ok=True, text=text)
     more = f" and {len(found) - SHOWN_PROBLEMS:,} more" if len(found) > SHOWN_PROBLEMS else ""

@@ -43,7 +43,7 @@ async def led(layout: ClusterLayout, screen: Screen) -> AsyncIterator[AsyncClien
         NotReadyError: No leader was elected within `READY_TIMEOUT_S`.
         NodeFailedError: A node exited.
     """
-    with timed(screen, f"{len(layout.nodes)} nodes with mutual TLS run and have a leader"):
+    with timed(screen, f"{len(layout.nodes)} nodes started with mutual TLS and elected a leader"):
         for node in layout.nodes:
             await asyncio.to_thread(start_node, layout, node.raft_id)
         deadline_s = time.monotonic() + READY_TIMEOUT_S
@@ -85,7 +85,7 @@ async def agreed(layout: ClusterLayout) -> list[ReportedState]:
         states = await asyncio.to_thread(node_states, layout, with_digest=True)
         gone = [str(each.raft_id) for each in states if each.pid is None]
         if gone:
-            raise NodeFailedError(f"of the nodes, {' and '.join(gone)} ended before the demo did")
+            raise NodeFailedError(f"node {' and '.join(gone)} exited before the demo finished")
         told = [
             ReportedState(each.raft_id, each.status.next_sequence, each.status.state_digest)
             for each in states
@@ -94,7 +94,10 @@ async def agreed(layout: ClusterLayout) -> list[ReportedState]:
         if len(told) == len(layout.nodes) and len({each.next_sequence for each in told}) == 1:
             return told
         await asyncio.sleep(POLL_S)
-    raise DemoError(f"the nodes did not reach one sequence number within {AGREE_TIMEOUT_S:.0f} s")
+    raise DemoError(
+        f"timed out after {AGREE_TIMEOUT_S:.0f} s waiting for the nodes to reach the same "
+        "sequence number"
+    )
 
 
 @contextmanager
@@ -116,12 +119,12 @@ def nodes_stopped(layout: ClusterLayout, screen: Screen) -> Iterator[None]:
     except Exception:
         for node in layout.nodes:
             if process_of(layout, node.raft_id) is None:
-                screen.line(f"node {node.raft_id} does not run; the end of its log:")
+                screen.line(f"node {node.raft_id} is not running; last lines of its log:")
                 screen.line(escape(log_tail(layout, node.raft_id)))
         raise
     finally:
         with (
             handled_by(signal.SIG_IGN, signal.SIGINT, *ENDING),
-            timed(screen, "nodes stopped in good order"),
+            timed(screen, "nodes stopped cleanly"),
         ):
             stop_nodes(layout)

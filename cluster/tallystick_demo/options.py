@@ -30,15 +30,19 @@ DEFAULT_SEED: Final = 1
 INTERRUPTED: Final = 130
 
 InFlight: TypeAlias = Annotated[
-    int, typer.Option(min=1, max=1_024, help="How many requests at a time.")
+    int, typer.Option(min=1, max=1_024, help="Maximum number of concurrent requests.")
 ]
-Seed: TypeAlias = Annotated[int, typer.Option(help="Decides who asks whom.")]
+Seed: TypeAlias = Annotated[
+    int, typer.Option(help="Random seed for assigning requests to consumers and providers.")
+]
 Keep: TypeAlias = Annotated[
     Path | None,
-    typer.Option(help="Leave genesis, keys and node-1 … node-3 in this new directory."),
+    typer.Option(
+        help="New directory in which to keep the genesis, keys and node data after the run."
+    ),
 ]
 AsJson: TypeAlias = Annotated[
-    bool, typer.Option("--json", help="Print the final figures as one JSON object.")
+    bool, typer.Option("--json", help="Print the results as one JSON object.")
 ]
 
 
@@ -80,7 +84,7 @@ def playing(command: str, keep: Path | None, screen: Screen) -> Iterator[Path]:
         typer.echo(f"{command}: {error}", err=True)
         raise typer.Exit(1) from error
     if keep is not None:
-        screen.line(f"kept: {keep}; `tallystick cluster up --dir {keep}` starts it again")
+        screen.line(f"cluster kept in {keep}; restart it with `tallystick cluster up --dir {keep}`")
 
 
 def end(figures: dict[str, object], *, ok: bool, as_json: bool) -> None:

@@ -53,13 +53,13 @@ async def kill_and_restart(layout: ClusterLayout, tell: Callable[[str], None]) -
     node = await _leader(layout, time.monotonic() + LEADER_TIMEOUT_S)
     await asyncio.to_thread(kill_node, layout, node)
     killed_at_s = time.monotonic()
-    tell(f"node {node}, the leader, is killed by SIGKILL")
+    tell(f"node {node}, the leader, was killed with SIGKILL")
     await asyncio.sleep(AWAY_S)
     await asyncio.to_thread(start_node, layout, node)
     started_at_s = time.monotonic()
-    tell(f"node {node} is started again")
+    tell(f"node {node} was restarted")
     successor = await _caught_up(layout, node, started_at_s + CATCH_UP_TIMEOUT_S)
-    tell(f"node {node} has caught up; node {successor} leads")
+    tell(f"node {node} has caught up; node {successor} is the leader")
     return Outage(node, successor, killed_at_s, started_at_s, time.monotonic())
 
 
@@ -71,7 +71,7 @@ def leader_among(states: Sequence[NodeState]) -> int:
     """
     leaders = [each.raft_id for each in states if each.status and each.status.role == "leader"]
     if len(leaders) != 1:
-        raise NotReadyError(f"{len(leaders)} nodes say that they lead")
+        raise NotReadyError(f"expected exactly one leader, found {len(leaders)}")
     return leaders[0]
 
 
@@ -111,4 +111,6 @@ async def _caught_up(layout: ClusterLayout, node: int, deadline_s: float) -> int
             if status.applied_index >= target_index and status.HasField("leader"):
                 return status.leader.raft_id
         await asyncio.sleep(POLL_S)
-    raise NotReadyError(f"node {node} did not catch up within {CATCH_UP_TIMEOUT_S:.0f} s")
+    raise NotReadyError(
+        f"node {node} did not catch up with the leader within {CATCH_UP_TIMEOUT_S:.0f} s"
+    )

@@ -128,7 +128,7 @@ def make_plan(
             each.context_tokens > CONTEXT_LIMIT_TOKENS
             or each.generated_tokens > OUTPUT_LIMIT_TOKENS
         ):
-            raise DemoError(f"request {each.number} of the trace is above the models' limits")
+            raise DemoError(f"request {each.number} of the trace exceeds the models' token limits")
     draw = random.Random(seed)  # noqa: S311 - decides who asks whom; nothing secret
     consumers = draw.choices(range(len(weights)), [each.requests for each in weights], k=len(usage))
     providers = draw.choices(range(len(offers)), [each.share for each in offers], k=len(usage))

@@ -94,15 +94,15 @@ def exactly_once(evidence: Evidence) -> Check:
         for count, what in (
             (missing, "missing"),
             (repeated, "executed more than once"),
-            (different, "with another place or other results than answered"),
+            (different, "with a sequence number or results that differ from the receipt"),
         ):
             if count:
                 problems.append(f"node {node.raft_id}: {count:,} {what}")
     count = len(evidence.acknowledged)
     return check(
         "exactly_once",
-        f"{count:,} acknowledged envelopes: on the disk of all {len(evidence.nodes)} nodes, "
-        "executed exactly once, as answered",
+        f"{count:,} acknowledged envelopes: on disk on all {len(evidence.nodes)} nodes, executed "
+        "exactly once, matching their receipts",
         problems if count else ["nothing was acknowledged"],
     )
 
@@ -120,7 +120,7 @@ def same_log(evidence: Evidence) -> Check:
         problems.append("the log is empty")
     return check(
         "same_log",
-        f"{len(evidence.nodes)} equal logs of {len(first.entries):,} entries; tree root "
+        f"{len(evidence.nodes)} identical logs of {len(first.entries):,} entries; tree root "
         f"{first.tree_root.hex()[:16]}… over {first.tree_size:,} envelopes",
         problems,
     )
@@ -136,22 +136,22 @@ def same_state(evidence: Evidence) -> Check:
     ]
     replays = {node.raft_id: node for node in evidence.nodes}
     problems += [
-        f"node {told.raft_id} reported another digest than its log gives"
+        f"node {told.raft_id} reported a state digest that differs from the replay of its log"
         for told in evidence.told
         if replays[told.raft_id].digest_at.get(told.next_sequence) != told.state_digest
     ]
     if {told.raft_id for told in evidence.told} != replays.keys():
         problems.append("not every node reported its digest")
     problems += [
-        f"node {node.raft_id}'s checkpoint at entry {index:,} is not what its log gives"
+        f"node {node.raft_id}'s snapshot at entry {index:,} differs from the replay of its log"
         for node in evidence.nodes
         for index, saved, replayed in node.checkpoints
         if saved != replayed
     ]
     return check(
         "same_state",
-        f"equal state digests {first.state_digest.hex()[:16]}…: replayed from each disk, reported "
-        "by the nodes, and checkpointed",
+        f"identical state digests {first.state_digest.hex()[:16]}…: replayed from each disk, "
+        "reported by the nodes, and stored in snapshots",
         problems,
     )
 
@@ -173,7 +173,7 @@ def debits_equal_credits(evidence: Evidence) -> Check:
             if not debits or debits != sum(row.credits_posted for row in rows):
                 problems.append(f"node {node.raft_id}: debits and credits differ")
             if any(row.debits_pending or row.credits_pending for row in rows):
-                problems.append(f"node {node.raft_id}: something is pending")
+                problems.append(f"node {node.raft_id}: some accounts have pending amounts")
     money, tokens = (
         _turnover(evidence.nodes[0], unit)
         for unit in (population.money_unit, population.token_unit)
@@ -193,8 +193,8 @@ def tokens_as_in_the_trace(evidence: Evidence) -> Check:
     total = sum(expected.values())
     return check(
         "tokens_as_in_the_trace",
-        f"{total:,} tokens captured by {len(expected):,} requests: the trace's, one by one and "
-        "in sum",
+        f"{total:,} tokens captured for {len(expected):,} requests: matches the trace per request "
+        "and in total",
         problems,
     )
 
@@ -211,8 +211,8 @@ def money_as_priced(evidence: Evidence) -> Check:
     problems = _compare_captures(evidence, expected, lambda party: party.money)
     return check(
         "money_as_priced",
-        f"{usd(sum(expected.values()))} USD captured: the trace's tokens at the providers' "
-        "prices, to the nano-USD",
+        f"{usd(sum(expected.values()))} USD captured: matches the trace at the providers' prices, "
+        "to the nano-USD",
         problems,
     )
 
@@ -234,7 +234,7 @@ def balances_as_paid(evidence: Evidence) -> Check:
         expected[party.tokens] = consumer.deposit_tokens - spent_tokens[position]
     problems = []
     sources = [(f"node {node.raft_id}", node.accounts) for node in evidence.nodes]
-    for where, accounts in (*sources, ("what the client read", dict(evidence.balances))):
+    for where, accounts in (*sources, ("the client's read", dict(evidence.balances))):
         wrong = [
             account
             for account, available in expected.items()
@@ -246,7 +246,7 @@ def balances_as_paid(evidence: Evidence) -> Check:
             problems.append(f"{where}: a consumer spent more than it had")
     return check(
         "balances_as_paid",
-        f"{len(expected):,} accounts of consumers: deposit less payments, none below zero",
+        f"{len(expected):,} consumer accounts equal deposit minus payments, and none is negative",
         problems,
     )
 
@@ -255,7 +255,9 @@ def receipt_by_itself(evidence: Evidence) -> Check:
     """Checks that a signed receipt verifies offline against the genesis alone."""
     receipt = evidence.receipt
     if receipt is None:
-        return check("receipt_by_itself", "a receipt of a capture", ["no node gave one"])
+        return check(
+            "receipt_by_itself", "a signed receipt for a capture", ["no node returned a receipt"]
+        )
     problems = []
     size = count = 0
     try:
@@ -266,8 +268,8 @@ def receipt_by_itself(evidence: Evidence) -> Check:
         problems.append(str(error))
     return check(
         "receipt_by_itself",
-        f"record {receipt.sequence:,} proved by its receipt: {count} nodes signed for the "
-        f"{size:,} envelopes, checked offline",
+        f"record {receipt.sequence:,} verified offline from its receipt: {count} nodes signed the "
+        f"log of {size:,} envelopes",
         problems,
     )
 
@@ -300,14 +302,16 @@ def _compare_captures(
             wrong = sum(captured.get(each) != amount for each, amount in expected.items())
             more = len(captured.keys() - expected.keys())
             problems.append(
-                f"node {node.raft_id}: {wrong:,} captures differ, {more:,} are too many, "
-                f"{strangers:,} are between others"
+                f"node {node.raft_id}: {wrong:,} captures have the wrong amount, {more:,} are "
+                f"unexpected, {strangers:,} are duplicates or use the wrong accounts"
             )
         received = sum(
             node.accounts[account].credits_posted for account in payees if account in node.accounts
         )
         if received != sum(expected.values()):
-            problems.append(f"node {node.raft_id}: the providers' balances are another sum")
+            problems.append(
+                f"node {node.raft_id}: the providers' balances do not add up to the expected total"
+            )
     return problems
 
 

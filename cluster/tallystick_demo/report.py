@@ -67,12 +67,12 @@ class Reporter(Screen):
             "money settled": f"{usd(figures.money_nano)} USD",
             "speed": f"{figures.requests_per_s:,.0f} requests/s over {figures.seconds:.1f} s, "
             "the outage included",
-            "an envelope takes": f"p50 {latency['p50']:,.1f} ms, p99 {latency['p99']:,.1f} ms, "
+            "envelope latency": f"p50 {latency['p50']:,.1f} ms, p99 {latency['p99']:,.1f} ms, "
             f"longest {latency['max']:,.0f} ms (the outage)",
             "RESERVEs refused": refused or "none",
-            "leader killed": f"node {outage.node}; no answers for {outage.silent_s:.2f} s, then "
-            f"node {outage.successor} led; caught up {outage.back_s:.2f} s after its start",
-            "sent twice": f"{outage.repeated_answers:,} envelopes, answered as the first time",
+            "leader killed": f"node {outage.node}; no responses for {outage.silent_s:.2f} s, then node "
+            f"{outage.successor} took over; caught up {outage.back_s:.2f} s after its restart",
+            "sent twice": f"{outage.repeated_answers:,} envelopes, each returning its original result",
         }
         for label, value in facts.items():
             self._console.print(f"{label:<17} {value}", soft_wrap=True)

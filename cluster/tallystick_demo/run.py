@@ -74,7 +74,7 @@ def run_demo(options: Options, reporter: Reporter) -> Figures:
     layout = create_cluster(options.directory, node_count=NODES, now_ns=time.time_ns())
     with nodes_stopped(layout, reporter):
         observed = run_interruptible(_observe(layout, plan, options, reporter))
-    with timed(reporter, "each node's own directory read, and its log replayed from the genesis"):
+    with timed(reporter, "each node's log read from disk and replayed from the genesis"):
         evidence = Evidence(
             nodes=replay_nodes(layout, {told.next_sequence for told in observed.told}),
             acknowledged=observed.settlement.acknowledged,
@@ -105,7 +105,7 @@ async def _observe(
         if options.keep:
             write_names(layout, population)
         settlement, outage = await _settle(client, layout, plan, population, options, reporter)
-        with timed(reporter, "all nodes have the same sequence number"):
+        with timed(reporter, "all nodes reached the same sequence number"):
             told = await agreed(layout)
         parties = (*population.consumers, *population.providers)
         # Only an account's owner may read its balance, so each party reads its own.
@@ -173,10 +173,10 @@ def _introduce(plan: Plan, reporter: Reporter) -> None:
     for line in (
         f"real     {len(usage):,} requests of a public trace (Azure LLM inference 2023):",
         f"         {context:,} tokens in, {generated:,} tokens out",
-        f"         how unevenly {len(plan.consumers)} consumers ask (measured clients, ServeGen)",
+        f"         the skew between {len(plan.consumers)} consumers (measured clients, ServeGen)",
         f"made up  consumers and their money; {short} of them get half of what they need",
-        "         who asks whom, and when: as fast as answers come",
-        "         providers and their prices in nano-USD a token in/out:",
+        "         request routing and timing: requests are sent as fast as they complete",
+        "         providers and their prices in nano-USD per input/output token:",
         f"         {prices}",
         "",
     ):

@@ -146,7 +146,7 @@ class Settler:
         receipt = await self._submit(draft.seal(atomic=True))
         refusal = receipt.error()
         if refusal is not None:
-            raise DemoError(f"the capture of request {job.usage.number} was refused: {refusal}")
+            raise DemoError(f"the capture of request {job.usage.number} was rejected: {refusal}")
 
     async def _submit(self, stored: Stored) -> Receipt:
         """Submits an envelope, resending it if the outcome is unknown, and times it."""

@@ -124,7 +124,10 @@ def compare(
         for digest, told in witness.told.items():
             found = holding.executed.get(digest, [])
             if found != [told]:
-                faults.append(f"{name}: envelope {digest.hex()[:16]} told {told}, stored {found}")
+                faults.append(
+                    f"{name}: envelope {digest.hex()[:16]} acknowledged as {told}, stored as "
+                    f"{found}"
+                )
         faults += [
             f"{name}: envelope {digest.hex()[:16]} executed {len(times)} times"
             for digest, times in holding.executed.items()
@@ -134,5 +137,5 @@ def compare(
         if holding.entries != first.entries:
             faults.append(f"{name}: its log differs from that of node {first.raft_id}")
         if holding.state_digest != (told_digest or first.state_digest):
-            faults.append(f"{name}: the replay gives another state digest")
+            faults.append(f"{name}: the replay produced a different state digest")
     return faults

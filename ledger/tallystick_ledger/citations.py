@@ -107,7 +107,9 @@ class Citation:
     def decode(cls, data: BytesLike) -> Self:
         """Decodes a citation, raising `CitationError` if its length is wrong."""
         if len(data) != limits.CITATION_BYTES:
-            raise CitationError(f"a citation has {limits.CITATION_BYTES} bytes, not {len(data)}")
+            raise CitationError(
+                f"invalid citation length: expected {limits.CITATION_BYTES} bytes, got {len(data)}"
+            )
         sequence, timestamp, payer, payee, amount, packed, card = _CITATION.unpack(data)
         legs = tuple(
             Leg(GrantId(grant), Amount(int.from_bytes(part, "little")))
@@ -144,7 +146,9 @@ class Citations:
         expected = cited_sequences(block)
         numbers = tuple(each.sequence_number for each in given)
         if numbers != expected:
-            raise CitationError(f"records {numbers} are given, {expected} are cited")
+            raise CitationError(
+                f"citation mismatch: got records {numbers}, but the block cites {expected}"
+            )
         self.first_sequence = block.header.first_sequence
         self._by_number = {each.sequence_number: each for each in given}
 

@@ -80,7 +80,7 @@ class Predecessor:
         require_length("predecessor's tree root", self.tree_root, limits.HASH_BYTES)
         require_length("predecessor's state digest", self.state_digest, limits.HASH_BYTES)
         if self.ledger_id == _NO_HASH:
-            raise FieldError("a predecessor's ledger id is not zero")
+            raise FieldError("the predecessor's ledger id must not be zero")
 
 
 @dataclass(frozen=True, slots=True)
@@ -201,13 +201,15 @@ class Genesis:
     def decode(cls, data: bytes) -> Self:
         """Decodes a genesis, raising `GenesisError` if it is invalid or not canonical."""
         if len(data) < limits.GENESIS_HEADER_BYTES:
-            raise GenesisError(f"{len(data)} bytes are no genesis")
+            raise GenesisError(f"genesis too short: {len(data)} bytes")
         try:
             genesis = cls._read(bytes(data))
         except FieldError as error:
             raise GenesisError(str(error)) from error
         if genesis.encode() != data:
-            raise GenesisError("not canonical: reserved bytes, order, padding or length")
+            raise GenesisError(
+                "the genesis is not canonical: wrong reserved bytes, order, padding or length"
+            )
         return genesis
 
     @classmethod
@@ -216,13 +218,13 @@ class Genesis:
         magic, format_version, rules_version, random_bytes, origin = fields[:5]
         operator_count, node_count = fields[8:10]
         if magic != MAGIC or format_version != FORMAT_VERSION:
-            raise GenesisError("magic or format version is not that of a genesis")
+            raise GenesisError("invalid genesis: wrong magic number or format version")
         _require_count("operators", operator_count, limits.MAX_OPERATORS)
         _require_count("nodes", node_count, limits.MAX_NODES)
         nodes_at = limits.GENESIS_HEADER_BYTES + limits.KEY_BYTES * operator_count
         end = nodes_at + limits.GENESIS_NODE_BYTES * node_count
         if len(data) != end:
-            raise GenesisError(f"the header promises {end} bytes, there are {len(data)}")
+            raise GenesisError(f"invalid genesis length: expected {end} bytes, got {len(data)}")
         return cls(
             random_bytes=random_bytes,
             origin=_read_origin(origin),
@@ -250,9 +252,11 @@ class Genesis:
         require_length("random bytes", self.random_bytes, 32)
         raw = self.origin.encode("utf-8", "surrogatepass")
         if not 1 <= len(raw) <= limits.MAX_ORIGIN_BYTES or not _ORIGIN_BYTES.issuperset(raw):
-            raise GenesisError(f"origin {self.origin!r} is not 1 to 63 of a-z 0-9 . - /")
+            raise GenesisError(
+                f"invalid origin {self.origin!r}: expected 1 to 63 characters from a-z 0-9 . - /"
+            )
         if not rules.FIRST <= self.rules_version <= rules.NEWEST:
-            raise GenesisError(f"rules version {self.rules_version} is not known")
+            raise GenesisError(f"unsupported rules version {self.rules_version}")
         require_uint(
             "max_lifetime_ns",
             self.max_lifetime_ns,
@@ -280,7 +284,7 @@ class Genesis:
         for operator in self.operators:
             require_length("operator key", operator, limits.KEY_BYTES)
         if len({node.raft_id for node in self.nodes}) != len(self.nodes):
-            raise GenesisError("two nodes have one Raft id")
+            raise GenesisError("two nodes have the same Raft id")
         registered = [*self.operators, *(node.ledger_key for node in self.nodes)]
         if len(set(registered)) != len(registered):
             raise GenesisError("operator and ledger keys must be distinct")
@@ -297,7 +301,7 @@ def reference_cap(window_ns: int) -> int:
 
 def _require_count(what: str, count: int, maximum: int) -> None:
     if not 1 <= count <= maximum:
-        raise GenesisError(f"{count} {what}, not 1 to {maximum}")
+        raise GenesisError(f"invalid number of {what}: {count}; expected 1 to {maximum}")
 
 
 def _read_origin(origin: bytes) -> str:

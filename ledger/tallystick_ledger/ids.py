@@ -116,7 +116,7 @@ def require_length(name: str, value: bytes, length: int) -> None:
     if not isinstance(value, bytes):
         raise FieldError(f"{name} must be bytes, not {type(value).__name__}")
     if len(value) != length:
-        raise FieldError(f"{name} has {len(value)} bytes, not {length}")
+        raise FieldError(f"{name} must be {length} bytes long, got {len(value)}")
 
 
 def require_uint(name: str, value: int, maximum: int, minimum: int = 0) -> None:
@@ -124,7 +124,7 @@ def require_uint(name: str, value: int, maximum: int, minimum: int = 0) -> None:
     if isinstance(value, bool) or not isinstance(value, int):
         raise FieldError(f"{name} must be an int, not {type(value).__name__}")
     if not minimum <= value <= maximum:
-        raise FieldError(f"{name} is {value}, not {minimum} to {maximum}")
+        raise FieldError(f"{name} must be from {minimum} to {maximum}, got {value}")
 
 
 def _genesis_principal(ledger_id: LedgerId, index: int) -> PrincipalId:

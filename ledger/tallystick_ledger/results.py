@@ -92,7 +92,7 @@ class LimitDetail:
         try:
             target, window = LimitTarget(detail & 7), LimitWindow(detail >> 3 & 7)
         except ValueError as error:
-            raise RowError(f"{detail:#x} names no limit") from error
+            raise RowError(f"invalid LIMIT_EXCEEDED detail: {detail:#x}") from error
         return cls(target, window, detail >> 6 & 7, detail >> 10, bool(detail >> 9 & 1))
 
 
@@ -125,9 +125,9 @@ class Result:
         try:
             result = cls(Code(code), detail)
         except ValueError as error:
-            raise RowError(f"{code} is no result code") from error
+            raise RowError(f"unknown result code {code}") from error
         if result.code.is_refusal or result.encode() != data:
-            raise RowError(f"{data.hex()} is no result")
+            raise RowError(f"invalid record result: {data.hex()}")
         return result
 
 
@@ -204,7 +204,7 @@ class Effect:
                 Amount(int.from_bytes(more[2], "little")),
             )
         except ValueError as error:
-            raise RowError(f"{cause} is no cause of an effect") from error
+            raise RowError(f"unknown effect cause {cause}") from error
         if effect.encode() != data:
             raise RowError("reserved bytes of an effect are not zero")
         return effect
@@ -254,11 +254,11 @@ def failures(data: bytes) -> Iterator[tuple[int, Result]]:
 
 def _split(data: bytes, size: int) -> Iterator[bytes]:
     if len(data) % size:
-        raise RowError(f"{len(data)} bytes are no multiple of {size}")
+        raise RowError(f"invalid length: {len(data)} bytes is not a multiple of {size}")
     for start in range(0, len(data), size):
         yield data[start : start + size]
 
 
 def _require_length(what: str, data: bytes, length: int) -> None:
     if len(data) != length:
-        raise RowError(f"a {what} has {length} bytes, not {len(data)}")
+        raise RowError(f"invalid {what} length: expected {length} bytes, got {len(data)}")

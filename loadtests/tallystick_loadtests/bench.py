@@ -47,7 +47,7 @@ from tallystick_loadtests.session import Settings
 from tallystick_loadtests.sweep import sweep, write_sweep
 from tallystick_loadtests.work_directory import complaints, working_directory
 
-app = typer.Typer(help="Measure a cluster on this machine.")
+app = typer.Typer(help="Benchmark a cluster on this machine.")
 
 # Enough for a median.
 DEFAULT_PAIRS: Final = 3
@@ -90,7 +90,7 @@ def bench(
     screen = Screen(console)
     with complaints("tallystick bench"):
         if beside and (rate is not None or as_sweep or phases):
-            raise BenchError("--beside does not go with --rate, --sweep and --phases")
+            raise BenchError("--beside cannot be combined with --rate, --sweep or --phases")
         settings = Settings(nodes, profile or Profile.BULK, seconds, rate, phases)
         with working_directory("bench", directory) as chosen:
             if beside:
@@ -115,7 +115,7 @@ def bench(
                 lost = report.lost
                 _show(report, print_report, as_json=as_json)
     if lost:
-        typer.echo(f"tallystick bench: {lost} acknowledged envelopes are lost", err=True)
+        typer.echo(f"tallystick bench: {lost} acknowledged envelopes were lost", err=True)
         raise typer.Exit(1)
 
 
@@ -136,7 +136,7 @@ def _best(settings: Settings, directory: Path, count: int, screen: Screen) -> Re
         if best is None or better(report, best):
             best = report
     if best is None:
-        raise BenchError("no run was asked for")
+        raise BenchError("the number of runs must be at least 1")
     return best
 
 

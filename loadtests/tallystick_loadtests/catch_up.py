@@ -99,8 +99,14 @@ def _applied(state: NodeState) -> int:
 def _complaint(states: Sequence[NodeState], goal: Goal | None) -> str:
     each = ", ".join(
         f"node {state.raft_id} "
-        + ("is silent" if state.status is None else f"has applied {state.status.applied_index}")
+        + (
+            "is unreachable"
+            if state.status is None
+            else f"has applied {state.status.applied_index}"
+        )
         for state in states
     )
-    wanted = "nobody leads" if goal is None else f"entry {goal.index} is the last"
-    return f"the nodes did not catch up, so nothing can be said about losses: {wanted}, {each}"
+    wanted = (
+        ("there is no leader") if goal is None else (f"the leader's last entry is {goal.index}")
+    )
+    return f"the nodes did not catch up, so lost envelopes cannot be counted: {wanted}, {each}"

@@ -7,7 +7,7 @@ from tallystick.cli.support.command_entry import Entry, Panels
 COMMANDS: Final[Panels] = {
     "Trying it out": {
         "bench": Entry(
-            "tallystick_loadtests.bench:app", "Measure a cluster on this machine.", "loadtests"
+            "tallystick_loadtests.bench:app", "Benchmark a cluster on this machine.", "loadtests"
         ),
     },
 }

@@ -239,10 +239,12 @@ def _add(table: Table, seed: int, way: str, outcome: Outcome) -> None:
 
 def main(arguments: list[str] | None = None) -> int:
     """Runs the test on a three-node cluster and returns the exit code."""
-    parser = argparse.ArgumentParser(description="Many streams share one budget.")
+    parser = argparse.ArgumentParser(
+        description="Test that many concurrent streams can share one budget without overspending."
+    )
     parser.add_argument("--seeds", type=int, default=SEEDS)
     parser.add_argument("--streams", type=int, default=STREAMS)
-    parser.add_argument("--directory", type=Path, help="where to make the cluster")
+    parser.add_argument("--directory", type=Path, help="directory in which to create the cluster")
     given = parser.parse_args(arguments)
     columns = ("seed", "holds", "budget", "spent", "used", "overspent", "refused", "cut")
     table = Table(*columns, title=f"{given.streams} streams share a budget (output tokens)")
@@ -254,11 +256,15 @@ def main(arguments: list[str] | None = None) -> int:
         is_good = run_interruptible(campaign(layout.directory, given.seeds, given.streams, table))
     console = Console()
     console.print(table)
-    others = Table("others' own figures", "overspent", "used", "source", title="Elsewhere")
+    others = Table("published by others", "overspent", "used", "source", title="Elsewhere")
     for row in _OTHERS:
         others.add_row(*row)
     console.print(others)
-    verdict = "never overspent, all budgets used" if is_good else "NOT as promised"
+    verdict = (
+        "never overspent, all budgets used"
+        if is_good
+        else ("FAILED: a budget was overspent, underused or miscounted")
+    )
     console.print(f"{verdict}; {time.monotonic() - began:.0f} s")
     return 0 if is_good else 1
 

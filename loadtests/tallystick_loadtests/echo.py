@@ -31,7 +31,7 @@ def echo_calls_per_s(seconds: float) -> float:
         [sys.executable, "-m", __name__], stdin=subprocess.PIPE, stdout=subprocess.PIPE
     ) as server:
         if server.stdin is None or server.stdout is None:
-            raise RuntimeError("a pipe that was asked for is missing")
+            raise RuntimeError("failed to open pipes to the echo server")
         try:
             return run_interruptible(_call(int(server.stdout.readline()), seconds))
         finally:

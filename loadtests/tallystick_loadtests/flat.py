@@ -276,7 +276,9 @@ class Traffic:
             )
             # The effects of captures and vouchers have the amounts that they paid.
             if set(codes) - {0}:
-                raise RecordFailedError(f"records were refused: {dict(codes)}")
+                raise RecordFailedError(
+                    f"records were rejected with these result codes: {dict(codes)}"
+                )
         self.records += applied.record_count
 
     def _citations(self, data: bytes) -> bytes:
@@ -334,7 +336,7 @@ def measure(records: int, days: int = DAYS) -> Flatness:
             parts.append(_part(traffic, process))
     problems = traffic.kernel.verify_invariants()
     if problems:
-        raise RecordFailedError(f"the state is broken: {problems[0]}")
+        raise RecordFailedError(f"state invariant violated: {problems[0]}")
     return Flatness(parts, is_flat(parts), git_commit())
 
 
@@ -397,8 +399,12 @@ def _print(found: Flatness) -> None:
 
 @app.command()
 def main(
-    records: Annotated[int, typer.Option(min=100_000, help="How many to apply.")] = 10_000_000,
-    days: Annotated[int, typer.Option(min=200, help="Of log time.")] = DAYS,
+    records: Annotated[
+        int, typer.Option(min=100_000, help="Number of records to apply.")
+    ] = 10_000_000,
+    days: Annotated[
+        int, typer.Option(min=200, help="Number of days of log time to simulate.")
+    ] = DAYS,
     as_json: Annotated[bool, typer.Option("--json", help="Print one JSON object.")] = False,
 ) -> None:
     """Check that the ledger's state stops growing under steady traffic."""

@@ -142,9 +142,11 @@ async def measure(home: Path, calls: int) -> Latencies:
 
 def main(arguments: list[str] | None = None) -> int:
     """Runs the benchmark on a three-node cluster and returns the exit code."""
-    parser = argparse.ArgumentParser(description="What a paid call adds to the first token.")
+    parser = argparse.ArgumentParser(
+        description="Measure how much the gateway adds to the time to first token."
+    )
     parser.add_argument("--calls", type=int, default=CALLS)
-    parser.add_argument("--directory", type=Path, help="where to make the cluster")
+    parser.add_argument("--directory", type=Path, help="directory in which to create the cluster")
     given = parser.parse_args(arguments)
     with (
         working_directory("gateway", given.directory) as directory,
@@ -152,7 +154,7 @@ def main(arguments: list[str] | None = None) -> int:
     ):
         found = run_interruptible(measure(layout.directory, given.calls))
     added = [paid - direct for paid, direct in zip(found.paid, found.direct, strict=True)]
-    table = Table("milliseconds", "p50", "p99", title=f"{given.calls} turns, one call at a time")
+    table = Table("milliseconds", "p50", "p99", title=f"{given.calls} rounds, one call at a time")
     for name, times in (
         ("first token, direct", found.direct),
         ("first token, paid", found.paid),

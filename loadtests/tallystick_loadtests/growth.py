@@ -170,7 +170,7 @@ class Load:
             update(self._done)
         took_s = time.perf_counter() - started_s
         if self._refused:
-            raise SetupFailedError(f"a record of the part {what!r} was refused")
+            raise SetupFailedError(f"a record was rejected in the phase {what!r}")
         usage = Usage.of(self._layout)
         memory = max(mib for name, mib in usage.rss_mib.items() if name != "client")
         return Part(
@@ -225,7 +225,7 @@ def measure(directory: Path, accounts: int, count: int, screen: Screen) -> list[
 
 def _show(parts: list[Part], console: Console) -> None:
     table = Table("sent", box=None)
-    for name in ("records", "a second", "longest pause ms", "memory MiB", "disk GiB"):
+    for name in ("records", "per second", "longest pause ms", "memory MiB", "disk GiB"):
         table.add_column(name, justify="right")
     for part in parts:
         table.add_row(
@@ -241,12 +241,20 @@ def _show(parts: list[Part], console: Console) -> None:
 
 @app.command()
 def growth(
-    accounts: Annotated[int, typer.Option(min=100, help="Accounts to open.")] = 1_000_000,
+    accounts: Annotated[int, typer.Option(min=100, help="Number of accounts to open.")] = 1_000_000,
     payments: Annotated[
-        int, typer.Option("--transfers", min=PARTS * MAX_RECORDS, help="Transfers after that.")
+        int,
+        typer.Option(
+            "--transfers",
+            min=PARTS * MAX_RECORDS,
+            help="Number of random transfers to send after the accounts are funded.",
+        ),
     ] = 5_000_000,
     given: Annotated[
-        Path | None, typer.Option("--dir", help="Where to make the cluster, and keep it.")
+        Path | None,
+        typer.Option(
+            "--dir", help="Directory in which to create the cluster. It is kept after the run."
+        ),
     ] = None,
     as_json: Annotated[bool, typer.Option("--json", help="Print one JSON object.")] = False,
 ) -> None:

@@ -225,7 +225,7 @@ async def _timed(name: str, ask: Callable[..., Awaitable[RecordPage]], expected:
                 break
         took_ms.append((time.perf_counter() - started_s) * MS)
         if found != expected:
-            raise WrongHistoryError(f"{name}: {found} records instead of {expected}")
+            raise WrongHistoryError(f"{name}: expected {expected} records, got {found}")
     later = took_ms[1:]
     figures = (took_ms[0], statistics.median(later), max(later))
     return Timing(expected, *(round(each, 2) for each in figures))
@@ -256,7 +256,7 @@ def measure(directory: Path, records: int, screen: Screen) -> Figures:
         expected = traffic.busy + BEFORE
         if len(live) != expected or live != sorted(set(live), reverse=True):
             raise WrongHistoryError(
-                f"the whole history has {len(live)} records instead of {expected}"
+                f"wrong history: expected {expected} distinct records in order, got {len(live)}"
             )
         rebuild_s, restart_s = _start_s(layout, emptied=True), _start_s(layout, emptied=False)
         address = next(n.client for n in layout.nodes if n.raft_id == REBUILT_NODE)
@@ -302,21 +302,25 @@ def _show(figures: Figures, console: Console) -> None:
         )
     console.print(table)
     console.print(
-        f"a restart takes {figures.restart_s:.1f} s, one that makes the index anew "
-        f"{figures.rebuild_s:.1f} s; reading everything {figures.walk_s:.1f} s"
+        f"a restart takes {figures.restart_s:.1f} s, or {figures.rebuild_s:.1f} s with an index "
+        f"rebuild; reading the whole history takes {figures.walk_s:.1f} s"
     )
-    same = "answers as before" if figures.rebuilt_equals_live else "DOES NOT answer as before"
+    same = (
+        ("returns the same history")
+        if figures.rebuilt_equals_live
+        else ("DOES NOT return the same history")
+    )
     first = figures.pages["first page, the newest"].median_ms
     console.print(
-        f"{figures.account_records:,} of {figures.ledger_records:,} records concern the account; "
-        f"its first page takes {first:.1f} ms; the index made anew {same}"
+        f"{figures.account_records:,} of {figures.ledger_records:,} records involve the account; "
+        f"its first page takes {first:.1f} ms; the rebuilt index {same}"
     )
 
 
 @app.command()
 def history(
     records: Annotated[
-        int, typer.Option(min=2_000, help="Transfers that concern the busy account.")
+        int, typer.Option(min=2_000, help="Number of transfers that involve the busy account.")
     ] = 1_000_000,
     as_json: Annotated[bool, typer.Option("--json", help="Print one JSON object.")] = False,
 ) -> None:

@@ -60,7 +60,7 @@ def require_disk(directory: Path) -> None:
     kind = file_system_of(directory)
     if kind in MEMORY_FILE_SYSTEMS:
         raise UnsuitableDiskError(
-            f"{directory} is on {kind}: fsync means nothing there; choose a real disk (--dir)"
+            f"{directory} is on {kind}, where fsync has no effect; choose a real disk with --dir"
         )
 
 

@@ -108,7 +108,7 @@ def usage_messages(seed: int, population: Population) -> list[bytes]:
     """
     offers = population.offers
     if offers is None:
-        raise ValueError("nobody has published a card")
+        raise ValueError("the usage profile requires published rate cards")
     generator = random.Random(seed)  # noqa: S311 - a workload, no secret
     payer = generator.choice(population.parties[:-PAYEES])
     place = generator.randrange(PAYEES)

@@ -15,9 +15,9 @@ _OUTPUT = "Results"
 ProfileOption = Annotated[
     Profile | None,
     typer.Option(
-        help="What is sent.",
+        help="Workload to run.",
         metavar="PROFILE",
-        show_default="bulk; with --beside, all that the peer can do",
+        show_default="bulk; with --beside, all that the other system supports",
         rich_help_panel=_LOAD,
     ),
 ]
@@ -25,22 +25,24 @@ RateOption = Annotated[
     float | None,
     typer.Option(
         min=1,
-        help="Transfers a second, sent by a schedule instead of as fast as they are answered; "
-        "not for callers and lone.",
+        help="Send this many transfers per second instead of as many as possible. Not available "
+        "for the callers and lone profiles.",
         rich_help_panel=_LOAD,
     ),
 ]
 NodesOption = Annotated[
-    int, typer.Option(min=1, max=9, help="Nodes of the cluster.", rich_help_panel=_RUN)
+    int, typer.Option(min=1, max=9, help="Number of nodes in the cluster.", rich_help_panel=_RUN)
 ]
 SecondsOption = Annotated[
-    float, typer.Option(min=0.5, help="Length of a timed part.", rich_help_panel=_RUN)
+    float,
+    typer.Option(min=0.5, help="Duration of each measurement, in seconds.", rich_help_panel=_RUN),
 ]
 BestOfOption = Annotated[
     int | None,
     typer.Option(
         min=1,
-        help="Runs; reports the best one. With --beside, pairs of runs; reports their medians.",
+        help="Number of runs; the best is reported. With --beside, the number of paired runs, "
+        "whose medians are reported.",
         show_default="1; with --beside, 3",
         rich_help_panel=_RUN,
     ),
@@ -49,33 +51,40 @@ SweepOption = Annotated[
     bool,
     typer.Option(
         "--sweep",
-        help="Rising rates up to the limit; writes their latencies and a plot into --out.",
+        help="Measure latency at increasing rates up to the maximum, and write the results and a "
+        "plot to --out.",
         rich_help_panel=_RUN,
     ),
 ]
 BesideOption = Annotated[
     list[PeerName] | None,
     typer.Option(
-        help="Run the ledger and this installed system in turn, and compare them: etcd or "
-        "postgres. May be given twice.",
+        help="Compare the ledger with an installed system: etcd or postgres. Can be repeated.",
         metavar="PEER",
         rich_help_panel=_RUN,
     ),
 ]
 PhasesOption = Annotated[
     bool,
-    typer.Option("--phases", help="Also the nodes' time in each phase.", rich_help_panel=_OUTPUT),
+    typer.Option(
+        "--phases",
+        help="Also report the time that the nodes spend in each phase of the write path.",
+        rich_help_panel=_OUTPUT,
+    ),
 ]
 JsonOption = Annotated[
     bool, typer.Option("--json", help="Print one JSON object.", rich_help_panel=_OUTPUT)
 ]
-OutOption = Annotated[Path, typer.Option(help="Where a sweep writes.", rich_help_panel=_OUTPUT)]
+OutOption = Annotated[
+    Path,
+    typer.Option(help="Directory for the results and plot of --sweep.", rich_help_panel=_OUTPUT),
+]
 DirectoryOption = Annotated[
     Path | None,
     typer.Option(
         "--dir",
-        help="Where the cluster is made, on a real disk; it is kept. Without it, a directory "
-        "here that is removed.",
+        help="Directory on a real disk in which to create and keep the cluster. By default, a "
+        "temporary one in the current directory.",
         rich_help_panel=_OUTPUT,
     ),
 ]

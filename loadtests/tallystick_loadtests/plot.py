@@ -42,10 +42,10 @@ def plot_sweep(content: dict[str, Any], path: Path) -> None:
     axes.yaxis.set_minor_locator(ticker.NullLocator())
     axes.xaxis.set_major_formatter(ticker.EngFormatter())
     axes.set_xlim(left=0)
-    axes.set_xlabel("transfers per second made (hollow: the offered rate was not reached)")
-    axes.set_ylabel("latency from when a message was due, ms")
+    axes.set_xlabel("achieved transfers per second (hollow: the offered rate was not reached)")
+    axes.set_ylabel("latency from the scheduled send time, ms")
     axes.set_title(
-        f"{content['profile']}, {content['nodes']} nodes, {content['seconds']:g} s a point"
+        f"{content['profile']}, {content['nodes']} nodes, {content['seconds']:g} s per point"
     )
     axes.grid(visible=True, alpha=0.25)
     axes.legend(loc="upper left")

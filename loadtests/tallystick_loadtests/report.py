@@ -78,9 +78,7 @@ def require_valid(outcome: Outcome) -> None:
     """Raises `InvalidRunError` if nothing completed or more than 1 % was rejected."""
     total = outcome.ok_records + outcome.refused
     if total == 0 or outcome.refused * 100 > total * MAX_REFUSED_SHARE_PERCENT:
-        raise InvalidRunError(
-            f"{outcome.refused} of {total} records were not OK: the run does not count"
-        )
+        raise InvalidRunError(f"invalid run: {outcome.refused} of {total} records were rejected")
 
 
 def make_report(settings: Settings, session: Session, step: Step, machine: Machine) -> Report:

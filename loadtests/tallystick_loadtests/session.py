@@ -105,7 +105,9 @@ class Settings:
         """Rejects a fixed rate for a profile that does not support one."""
         if self.transfers_per_s is not None and not SHAPES[self.profile].may_be_open:
             able = ", ".join(profile for profile, shape in SHAPES.items() if shape.may_be_open)
-            raise BenchError(f"{self.profile} waits for its answers; --rate is for: {able}")
+            raise BenchError(
+                f"the profile {self.profile} does not support --rate; use one of: {able}"
+            )
 
 
 @dataclass(frozen=True, slots=True)
@@ -164,7 +166,7 @@ class Session:
         """
         with running_cluster(directory, nodes=nodes) as layout:
             shape = SHAPES[profile]
-            with screen.phase("accounts and money"):
+            with screen.phase("creating and funding accounts"):
                 plan = plan_population(
                     layout.ledger_id,
                     layout.operator_key,
@@ -248,7 +250,7 @@ class Session:
         """Waits until the rate cards, if any, are in effect."""
         offers = self.population.offers
         if offers is not None:
-            with self.screen.phase("until the cards are in force"):
+            with self.screen.phase("waiting for the rate cards to take effect"):
                 time.sleep(max(0.0, (offers.priced_from_ns - time.time_ns()) / _NS_PER_S))
 
     def _driver(self, target: Target, messages: list[bytes], pacer: Pacer) -> Driver:

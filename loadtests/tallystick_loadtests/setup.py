@@ -55,7 +55,7 @@ def submit_messages(layout: ClusterLayout, messages: Iterable[bytes]) -> None:
     try:
         submit_all(layout, messages)
     except (ClusterError, grpc.RpcError) as error:
-        raise SetupFailedError(f"set-up: {error}") from error
+        raise SetupFailedError(f"benchmark setup failed: {error}") from error
 
 
 def packed(envelopes: Iterable[bytes]) -> Iterator[bytes]:

@@ -54,7 +54,7 @@ class Usage:
         for state in node_states(layout, timeout_s=PATIENCE_S):
             node = process_of(layout, state.raft_id)
             if state.status is None or node is None:
-                raise NodeSilentError(f"node {state.raft_id} does not answer")
+                raise NodeSilentError(f"node {state.raft_id} is not responding")
             name = f"node{state.raft_id}"
             signatures[name] = state.status.signatures_verified
             syncs[name] = state.status.log_syncs

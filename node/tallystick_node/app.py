@@ -362,12 +362,13 @@ class Node:
         )
         self.metrics.watch(
             "history_unwritten_records",
-            "Records whose postings are in memory, not in the history index on disk",
+            "Number of records whose postings are in memory but not yet in the on-disk history "
+            "index",
             lambda: self.history.unwritten_records,
         )
         self.metrics.watch(
             "certificate_seconds_left",
-            "How long the node's TLS certificate is still valid",
+            "Seconds until the node's TLS certificate expires",
             lambda: seconds_left(self.identity),
         )
         self.proofs = Proofs(

@@ -140,7 +140,7 @@ class RaftSettings(_Section):
         if self.heartbeat_ticks >= self.election_ticks:
             raise ValueError(
                 f"must have heartbeat_ticks ({self.heartbeat_ticks}) below election_ticks "
-                f"({self.election_ticks}): followers would take a healthy leader for lost"
+                f"({self.election_ticks}), or followers would time out on a healthy leader"
             )
         return self
 
@@ -241,7 +241,7 @@ class NodeConfig(BaseSettings):
             text = decode_text(path.read_bytes())
             config = _reader(parse_toml(text))(directory=directory)  # type: ignore[call-arg]
         except OSError as error:
-            raise ConfigError(f"{path} cannot be read: {error.strerror}") from error
+            raise ConfigError(f"failed to read {path}: {error.strerror}") from error
         except ValidationError as error:
             raise ConfigError(
                 complaint(cls, error.errors(), path=path, text=text, variables=os.environ)

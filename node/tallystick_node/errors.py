@@ -67,8 +67,8 @@ class AddressTakenError(StartRefusedError):
             else ", and in [nodes] of every node"
         )
         super().__init__(
-            f"cannot listen on {address} ({setting}): it is taken, or no address of this machine; "
-            f"to use another, change it in node.toml{also}"
+            f"cannot listen on {address} ({setting}): the address is in use or is not local to "
+            f"this machine. To use another, change it in node.toml{also}"
         )
         self.address = address
 
@@ -86,7 +86,8 @@ class RemovedError(StartRefusedError):
 
     def __init__(self, raft_id: int) -> None:
         super().__init__(
-            f"operators have removed node {raft_id} from the ledger; its directory is not needed"
+            f"operators have removed node {raft_id} from the ledger; its directory is no longer "
+            "needed"
         )
 
 

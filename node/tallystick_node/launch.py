@@ -115,8 +115,8 @@ def client_connections() -> int:
     files = raise_file_limit()
     if files < FEWEST_FILES:
         raise StartRefusedError(
-            f"this process may open {files} files, and a node needs at least {FEWEST_FILES}: "
-            "raise the limit (`ulimit -Hn`, LimitNOFILE for systemd)"
+            f"the open file limit is {files}, but a node needs at least {FEWEST_FILES}: raise the "
+            "limit (`ulimit -Hn`, LimitNOFILE for systemd)"
         )
     own = min(OWN_FILES, files * 3 // 4)
     return min(MAX_CONNECTIONS, files - own)

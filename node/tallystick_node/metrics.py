@@ -63,7 +63,7 @@ class _SyncedGroups(Collector):
         self._syncs = syncs
 
     def collect(self) -> list[CounterMetricFamily]:
-        name, text = "tallystick_synced_groups", "Groups of writes made durable"
+        name, text = "tallystick_synced_groups", ("Number of log write groups synced to disk")
         return [CounterMetricFamily(name, text, self._syncs.count)]
 
 
@@ -89,19 +89,25 @@ class WritePathMetrics:
             registry.register(made)
             return made
 
-        self.admit = phase("admit", "Arrival of a message to the end of its verification")
-        self.verify = phase("verify", "One batch of signature verification on the leader")
-        self.block_check = phase("block_check", "Check of the blocks of one append on a follower")
-        self.order = phase("order", "Making a block and handing it to Raft")
-        self.persist = phase("persist", "Writing one group of log entries, before its sync")
-        self.sync = phase("sync", "The fsync of one group")
+        self.admit = phase("admit", "Time from a message's arrival to the end of its verification")
+        self.verify = phase("verify", "Time to verify one batch of signatures on the leader")
+        self.block_check = phase(
+            "block_check", "Time to validate the blocks of one append on a follower"
+        )
+        self.order = phase("order", "Time to build a block and propose it to Raft")
+        self.persist = phase(
+            "persist", "Time to write one group of log entries, excluding the fsync"
+        )
+        self.sync = phase("sync", "Time to fsync one group of log entries")
         registry.register(_SyncedGroups(self.sync))
-        self.replicate = phase("replicate", "Proposal of a block to its commit")
-        self.apply = phase("apply", "Kernel and derived rows of one block")
-        self.answer = phase("answer", "Proposal of a block to its answers")
+        self.replicate = phase("replicate", "Time from a block's proposal to its commit")
+        self.apply = phase("apply", "Time to apply one block and write its derived rows")
+        self.answer = phase(
+            "answer", "Time from a block's proposal to the responses to its clients"
+        )
         self.vouchers_verified = Counter(
             "tallystick_vouchers_verified",
-            "Signatures of vouchers that were verified in the batch of their block",
+            "Number of voucher signatures that were batch-verified with their block",
             registry=registry,
         )
 
@@ -122,21 +128,28 @@ class ReplicaMetrics:
             return Gauge(f"tallystick_{name}", text, registry=registry)
 
         self.term = gauge("term", "Raft term")
-        self.leader = gauge("is_leader", "1 while this node leads")
-        self.commit_index = gauge("commit_index", "Committed as far as this node knows")
-        self.applied_index = gauge("applied_index", "Applied by the kernel")
-        self.last_index = gauge("last_index", "Last entry of the log")
+        self.leader = gauge("is_leader", "1 if this node is the Raft leader, otherwise 0")
+        self.commit_index = gauge(
+            "commit_index", "Highest log index that this node knows to be committed"
+        )
+        self.applied_index = gauge(
+            "applied_index", "Highest log index applied to the state machine"
+        )
+        self.last_index = gauge("last_index", "Index of the last entry in this node's log")
         self.elections = Counter(
             "tallystick_elections_won", "Times this node became leader", registry=registry
         )
         self.refused_frames = Counter(
             "tallystick_refused_frames",
-            "Frames of a peer that were not stepped",
+            "Number of frames from peers that were rejected, by reason",
             ["reason"],
             registry=registry,
         )
         self.alarms = Counter(
-            "tallystick_alarms", "What a person has to look at", ["kind"], registry=registry
+            "tallystick_alarms",
+            "Number of alarms that need an operator's attention, by kind",
+            ["kind"],
+            registry=registry,
         )
 
 

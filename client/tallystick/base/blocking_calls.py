@@ -86,7 +86,9 @@ def run(coroutine: Coroutine[Any, Any, _T]) -> _T:
         pass
     else:
         coroutine.close()
-        raise RuntimeError("a blocking client inside an event loop: use AsyncClient there")
+        raise RuntimeError(
+            "cannot use a blocking client inside an event loop: use AsyncClient instead"
+        )
     future = start(coroutine)
     try:
         return future.result()

@@ -83,7 +83,7 @@ class CardReader:
         if found is None:
             found = await self.read(card, model, signer, deadline_s)
         if found is None:
-            raise LookupError(f"there is no card {card.hex()} any more")
+            raise LookupError(f"rate card {card.hex()} no longer exists")
         return found
 
     async def _quoted(
@@ -181,7 +181,7 @@ class CardReader:
         """Reads a hold and its terms through a quorum, or raises LookupError."""
         ((row, terms),) = await self.holds_with_terms([hold], reader, deadline_s)
         if row is None:
-            raise LookupError(f"there is no hold {hold.hex()} that this key may see")
+            raise LookupError(f"hold {hold.hex()} not found, or not visible to this key")
         return row, terms
 
 

@@ -72,7 +72,8 @@ class ClientCore:
         signers = Signers(ledger_id, genesis, signer, read_key)
         if genesis and valid_for_s * _NS_PER_S > genesis.max_lifetime_ns:
             raise ConfigurationError(
-                f"valid_for_s is {valid_for_s:g}, longer than this ledger lets an envelope live."
+                f"valid_for_s is {valid_for_s:g}, which exceeds this ledger's maximum envelope "
+                "lifetime."
             )
         self._share(
             Connection(
@@ -237,5 +238,5 @@ def _read_ledger(ledger: Genesis | bytes) -> tuple[Genesis | None, LedgerId]:
     try:
         genesis = Genesis.decode(ledger)
     except LedgerError as error:
-        raise ConfigurationError(f"These bytes are no genesis: {error}.") from error
+        raise ConfigurationError(f"Invalid genesis: {error}.") from error
     return genesis, genesis.ledger_id

@@ -145,8 +145,9 @@ class Connection:
         if self._loop is not None:
             if self._loop.is_running() and self._process_id == os.getpid():
                 raise ConfigurationError(
-                    "The client belongs to another event loop, which still runs.",
-                    advice="Make a client for each event loop, or use Client from threads.",
+                    "The client is bound to another event loop that is still running.",
+                    advice="Create one client per event loop, or use the blocking Client from "
+                    "threads.",
                 )
             self.pool.let_go()
             self.finisher.forget()

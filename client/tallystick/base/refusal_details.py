@@ -26,15 +26,19 @@ def explain(error: RecordRefused, draft: Draft, ids: NamedIds, cards: CardCache)
         error.needed, error.account = _asked(record)
         if error.needed is not None:
             written = in_unit(error.needed, record, ids, cards)
-            amount = written or f"{error.needed} of its unit's smallest steps"
+            amount = written or (f"{error.needed} minor units")
             reason = f"{ids.account_text(error.account)} does not have {amount}."
             if isinstance(error, FundsHeld):
                 reason = (
-                    f"{ids.account_text(error.account)} has {amount}, but holds pin a part of it."
+                    f"{ids.account_text(error.account)} has {amount}, but part of it is reserved "
+                    "by holds."
                 )
     if error.code == Code.RESERVED_NONZERO.name and _crosses(record):
-        reason = "A destination or a reason needs rules version 3, and this ledger has older rules."
-        error.advice = "Its operators can change it over: see `tallystick rules --help`."
+        reason = (
+            "A destination or a reason requires rules version 3, but this ledger uses an older "
+            "version."
+        )
+        error.advice = "The ledger's operators can upgrade it: see `tallystick rules --help`."
     error.say(reason, is_alone=draft.is_single)
     if written:
         error.message = error.message.replace("too low", f"too low for {written}")

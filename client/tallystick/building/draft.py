@@ -130,7 +130,8 @@ class Draft:
         count = index + len(records) // limits.RECORD_BYTES
         if count > limits.MAX_RECORDS:
             raise InvalidArgument(
-                f"An envelope holds {limits.MAX_RECORDS} records.", advice="Start another one."
+                f"An envelope can contain at most {limits.MAX_RECORDS} records.",
+                advice="Start another envelope.",
             )
         self._parts.append(records)
         self._record_count = count
@@ -221,7 +222,5 @@ def require_amount(amount: int) -> int:
     Floats lose precision, and a bool is always a mistake.
     """
     if type(amount) is not int:
-        raise TypeError(
-            f"an amount is an int in the unit's smallest step, not {type(amount).__name__}"
-        )
+        raise TypeError(f"an amount must be an int in minor units, not {type(amount).__name__}")
     return amount

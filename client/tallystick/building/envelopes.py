@@ -63,9 +63,9 @@ class Stored:
                 header.
         """
         if not isinstance(envelope, bytes):
-            raise TypeError(f"an envelope is bytes, not {type(envelope).__name__}")
+            raise TypeError(f"an envelope must be bytes, not {type(envelope).__name__}")
         if envelope_bytes(envelope, 0) != len(envelope):
-            raise InvalidArgument("There is something behind the envelope's last record.")
+            raise InvalidArgument("Unexpected data after the envelope's last record.")
         return cls(
             envelope,
             EnvelopeId(envelope[_ENVELOPE_ID]),
@@ -195,11 +195,11 @@ def envelope_bytes(data: bytes, offset: int) -> int:
     """
     start = data[offset : offset + limits.ENVELOPE_PREFIX_BYTES]
     if len(start) != limits.ENVELOPE_PREFIX_BYTES or not start.startswith(_MAGIC):
-        raise InvalidArgument(f"There is no envelope at offset {offset}.")
+        raise InvalidArgument(f"No envelope found at offset {offset}.")
     count = int.from_bytes(start[_RECORD_COUNT], "little")
     size = limits.ENVELOPE_PREFIX_BYTES + count * limits.RECORD_BYTES
     if not 1 <= count <= limits.MAX_RECORDS or offset + size > len(data):
-        raise InvalidArgument(f"The envelope at offset {offset} is cut off or too long.")
+        raise InvalidArgument(f"The envelope at offset {offset} is truncated or too long.")
     return size
 
 
@@ -226,7 +226,7 @@ def pack(envelopes: Iterable[bytes]) -> Iterator[bytes]:
     size = 0
     for envelope in envelopes:
         if len(envelope) > sdk_limits.MAX_MESSAGE_BYTES:
-            raise InvalidArgument(f"An envelope has {len(envelope)} bytes, more than 1 MiB.")
+            raise InvalidArgument(f"Envelope too large: {len(envelope)} bytes. The limit is 1 MiB.")
         if size + len(envelope) > sdk_limits.MAX_MESSAGE_BYTES:
             yield b"".join(message)
             message, size = [], 0

@@ -36,7 +36,7 @@ def reference_number(reference: int | str) -> int:
     if not text or (match and match[1] == "-" and int(match[2])):
         raise InvalidArgument(
             f"Invalid reference: {reference!r}.",
-            advice="Use a number from 0 up, or a text such as pi_3Nx.",
+            advice="Use a non-negative integer, or a string such as pi_3Nx.",
         )
     if match and int(match[2]) <= MAX_U128:
         return int(match[2])
@@ -59,7 +59,7 @@ def resolve_idempotency_key(
     if reference_number(key) == 0:
         raise InvalidArgument(
             f"Invalid idempotency key: {key!r}.",
-            advice="Use a number from 1 up, or a text such as pi_3Nx.",
+            advice="Use a positive integer, or a string such as pi_3Nx.",
         )
     if reference_number(reference) not in {0, reference_number(key)}:
         raise InvalidArgument(

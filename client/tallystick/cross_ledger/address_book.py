@@ -28,7 +28,9 @@ DIRECTORY: Final = "introductions"
 _SUFFIX: Final = ".json"
 _FILE: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._@-]*\.json")
 _NAMING_BYTES: Final = 4  # the length of the ledger ID prefix in a destination
-PROBABLY_FORGED: Final = "A payment cannot tell them apart. One of the two is probably forged."
+PROBABLY_FORGED: Final = (
+    "A payment cannot distinguish the two ledgers. One of them is probably forged."
+)
 
 
 class RemoteAddressBook:
@@ -49,7 +51,7 @@ class RemoteAddressBook:
         except FileNotFoundError:
             return []
         except OSError as error:
-            problem = f"{self._directory} cannot be read: {error.strerror}."
+            problem = f"Failed to read {self._directory}: {error.strerror}."
             raise ConfigurationError(problem) from error
         return sorted(each.removesuffix(_SUFFIX) for each in files if _FILE.fullmatch(each))
 
@@ -128,7 +130,7 @@ class RemoteAddressBook:
                 self._require_free(name, introduction, replace=replace)
                 write_text(self._directory / f"{name}{_SUFFIX}", introduction.text)
         except OSError as error:
-            problem = f"{self._directory} cannot be written: {error.strerror}."
+            problem = f"Failed to write to {self._directory}: {error.strerror}."
             raise ConfigurationError(problem) from error
 
     def _require_free(self, name: str, new: Introduction, *, replace: bool) -> None:
@@ -144,8 +146,8 @@ class RemoteAddressBook:
             }
             if changed := [what for what, is_same in meanings.items() if not is_same]:
                 raise InvalidArgument(
-                    f"{name} is in the address book with another {' and '.join(changed)}. "
-                    "Nothing was replaced.",
+                    f"{name} is already in the address book with a different "
+                    f"{' and '.join(changed)}. Nothing was replaced.",
                     advice="Choose another name. Or confirm the change with the account's owner, "
                     "and add --replace.",
                 )
@@ -161,26 +163,31 @@ class RemoteAddressBook:
         if old.ledger_id != new.ledger_id:
             if ledger_name == _ledger_of(name):
                 raise InvalidArgument(
-                    f"In the address book, {ledger_name} is another ledger.",
+                    f"The address book already uses the name {ledger_name} for a different ledger.",
                     advice="Choose another name after the @.",
                 )
             if share_a_name(old.ledger_id, new.ledger_id):
                 raise InvalidArgument(
-                    f"The id of this ledger begins like that of another one, {ledger_name}.",
+                    "This ledger's ID has the same prefix as the ID of a different ledger, "
+                    f"{ledger_name}.",
                     advice=PROBABLY_FORGED,
                 )
             return
-        advice = "One of the two is false. Ask that ledger's operators, and keep only the true one."
+        advice = (
+            "One of the two introductions is wrong. Check with that ledger's operators, and keep "
+            "only the correct one."
+        )
         if any(
             a != b for a, b in zip(self.history(old).rosters, new.history.rosters, strict=False)
         ):
             raise InvalidArgument(
-                f"This introduction gives its ledger other nodes than {other} has.", advice=advice
+                f"This introduction and that of {other} list different nodes for the same ledger.",
+                advice=advice,
             )
         if old.unit == new.unit and (old.symbol, old.exponent) != (new.symbol, new.exponent):
             raise InvalidArgument(
-                f"This introduction names its unit as {new.symbol} with {new.exponent} decimals, "
-                f"but {other} as {old.symbol} with {old.exponent}.",
+                f"This introduction defines its unit as {new.symbol} with {new.exponent} "
+                f"decimals, but {other} defines it as {old.symbol} with {old.exponent}.",
                 advice=advice,
             )
 
@@ -199,7 +206,8 @@ class RemoteAddressBook:
                 kept = Introduction.parse(read_text(path, max_bytes=limits.MAX_INTRODUCTION_BYTES))
             except InvalidArgument as error:
                 raise ConfigurationError(
-                    f"{path} is damaged. {error.details}", advice="Remove it, and introduce again."
+                    f"{path} is corrupt. {error.details}",
+                    advice="Delete the file and add the introduction again.",
                 ) from error
             self._read[name] = ((stat.st_ino, stat.st_mtime_ns), kept)
         return kept

@@ -122,37 +122,42 @@ class Bridges(Resource):
         is_here = introduction.ledger_id == self._connection.ledger_id
         if is_here and not introduction.url:
             raise InvalidArgument(
-                "This account is on your own ledger, and no agent: its introduction has no URL.",
+                "This account is on your own ledger and is not a relayer: its introduction has "
+                "no URL.",
                 advice=f"Pay it directly: tallystick account add NAME {introduction.account.hex()}",
             )
         if is_here and not name:  # otherwise a payee could pose as the cheapest relayer
             raise InvalidArgument(
-                "This is the introduction of an agent, not of a payee. You would trust it with "
-                "the money of payments to anybody.",
-                advice="If you want that, give it a name: tallystick introduce FILE --as NAME",
+                "This introduction is for a relayer, not a payee. Adding it trusts the relayer "
+                "with payments to any payee.",
+                advice="To add it anyway, give it a name: tallystick introduce FILE --as NAME",
             )
         if not is_here and share_a_name(introduction.ledger_id, self._connection.ledger_id):
             raise InvalidArgument(
-                "The id of this ledger begins like that of your own.", advice=PROBABLY_FORGED
+                "This ledger's ID has the same prefix as your own ledger's ID.",
+                advice=PROBABLY_FORGED,
             )
         name = name or f"{introduction.name}@{introduction.ledger_name}"
         if is_here == ("@" in name):
             raise InvalidArgument(
-                f"This is an agent on your own ledger, so its name has no @: {name!r} has."
+                f"Invalid name: {name!r}. This is a relayer on your own ledger, so its name must "
+                "not contain @."
                 if is_here
-                else f"This account is on another ledger, so its name has an @: {name!r} has none.",
-                advice="Payees are called like provider@north, agents like swift.",
+                else f"Invalid name: {name!r}. This account is on another ledger, so its name must "
+                "contain @.",
+                advice="Use a name like provider@north for a payee, or like swift for a relayer.",
             )
         book = self._ids.book
         if name in book.accounts and book.accounts[name].id != introduction.account:
             raise InvalidArgument(
-                f"{name} is another account in the address book.", advice="Choose another name."
+                f"The address book already uses the name {name} for a different account.",
+                advice="Choose another name.",
             )
         noted = book.units.get(book.symbol(introduction.unit)) if is_here else None
         if noted is not None and noted.exponent != introduction.exponent:
             raise InvalidArgument(
-                f"The introduction gives {introduction.symbol} {introduction.exponent} decimals, "
-                f"the address book {noted.exponent}."
+                f"The introduction says that {introduction.symbol} has {introduction.exponent} "
+                f"decimals, but the address book says {noted.exponent}."
             )
         self._known.add(name, introduction, replace=replace)
         return name
@@ -195,7 +200,9 @@ class Bridges(Resource):
         """
         introduced = self._payee(payee, 1 if spend else amount)
         if not 1 <= patience_s < math.inf or not most_held_s > 0:
-            raise InvalidArgument("patience_s is at least 1 second, and most_held_s above 0.")
+            raise InvalidArgument(
+                "patience_s must be at least 1 second, and most_held_s must be positive."
+            )
         if genesis := self._connection.genesis:
             longest_s = genesis.hold_max_lifetime_ns / _NS_PER_S
             most_held_s = min(most_held_s, longest_s)
@@ -204,7 +211,9 @@ class Bridges(Resource):
             payee, introduced, require_amount(amount), spend, highest, patience_s, most_held_s
         )
         if "@" in via:
-            raise InvalidArgument(f"{via!r} is no agent: their names have no @.")
+            raise InvalidArgument(
+                f"Invalid relayer name: {via!r}. A relayer's name does not contain @."
+            )
         agents = {via: self._known.get(via)} if via else self._known.agents()
         unit = await self._unit_of(self._ids.account(from_account), signer)
         # If the cached offers contain no route, fetch fresh ones.
@@ -338,7 +347,7 @@ class Bridges(Resource):
             first = first or await self._search(account, _having(reference), signer)
             if first is None:
                 raise ReferenceTaken(
-                    f"Reference {reference} was used for something else."
+                    f"Reference {reference} was already used for a different request."
                 ) from None
             if first.destination != destination:
                 raise first.taking(reference) from None
@@ -377,13 +386,15 @@ class Bridges(Resource):
         if not isinstance(payment, BegunPayment):
             hold = self._ids.plain(HoldId, payment)
             if from_account is None:
-                raise InvalidArgument("With a hold's id, name the account that pays.")
+                raise InvalidArgument(
+                    "from_account is required when the payment is given as a hold ID."
+                )
             account = self._ids.account(from_account)
             found = await self._search(account, lambda made, _: made == hold, signer)
             if found is None:
                 raise InvalidArgument(
-                    f"{self._ids.account_text(account)} has no payment to another ledger with "
-                    f"the hold {hold.hex()} that this key may see."
+                    f"{self._ids.account_text(account)} has no cross-ledger payment with hold "
+                    f"{hold.hex()} that is visible to this key."
                 )
             payment = found
         within_s = limits.DEFAULT_ARRIVAL_S if deadline_s is None else deadline_s
@@ -438,10 +449,12 @@ class Bridges(Resource):
 
     def _payee(self, name: str, amount: int) -> Introduction:
         if not 1 <= require_amount(amount) <= MAX_DELIVERED:
-            raise InvalidArgument("A payee on another ledger gets from 1 to 2**96 - 1 steps.")
+            raise InvalidArgument(
+                "The amount of a cross-ledger payment must be from 1 to 2**96 - 1 minor units."
+            )
         if "@" not in str(name):
             raise InvalidArgument(
-                f"{name!r} is no payee on another ledger.", advice="Name one like provider@north."
+                f"Invalid cross-ledger payee: {name!r}.", advice="Use a name like provider@north."
             )
         return self._known.get(name)
 
@@ -454,8 +467,9 @@ class Bridges(Resource):
             row = await Accounts(self._connection).get(account, signer=signer)
             if row is None:
                 raise InvalidArgument(
-                    f"{self._ids.account_text(account)} is none that this key may see.",
-                    advice="Use a key of its owner.",
+                    f"{self._ids.account_text(account)} was not found, or is not visible to this "
+                    "key.",
+                    advice="Use a key of the account's owner.",
                 )
             self._units[account] = row.unit
         return self._units[account]
@@ -469,7 +483,7 @@ class Bridges(Resource):
         since_s: float | None,
     ) -> Route | str:
         if (agent.ledger_id, agent.unit) != (self._connection.ledger_id, unit):
-            return f"takes {agent.symbol}, which the account does not hold"
+            return f"accepts {agent.symbol}, which is not the account's unit"
         offers = await self._outcomes.agents.offers(agent, since_s)
         if isinstance(offers, str):
             return offers
@@ -477,7 +491,7 @@ class Bridges(Resource):
 
     def _require_usable(self, route: Route, wish: RouteRequest, via: str) -> None:
         if (route.payee, route.amount) != (wish.name, wish.amount) or via not in {"", route.agent}:
-            raise InvalidArgument("The route is for another payee, amount or agent.")
+            raise InvalidArgument("The route is for a different payee, amount or relayer.")
         agent = self._known.get(route.agent)
         found = wish.route(route.agent, agent, [route.offer], self._connection.time_in(0))
         if isinstance(found, str):

@@ -48,7 +48,7 @@ async def first_confirmed(
         try:
             found = next(filter(fits, decode_page(answer, with_conts=False).records), None)
         except LedgerError as error:
-            raise ProtocolError(f"A node shows a record that is none: {error}.") from error
+            raise ProtocolError(f"A node returned an invalid record: {error}.") from error
         return request(answer.page_token) if answer.page_token and not found else (found,)
 
     try:
@@ -57,5 +57,7 @@ async def first_confirmed(
                 connection, LIST_RECORDS, request(b""), read, signer, None
             )
     except TimeoutError:
-        raise ConnectionFailed("No two nodes come to the end of the history.") from None
+        raise ConnectionFailed(
+            "Timed out waiting for two nodes to finish the history search."
+        ) from None
     return said[0]

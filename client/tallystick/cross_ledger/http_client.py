@@ -40,7 +40,7 @@ async def get(url: str, max_bytes: int, within_s: float) -> str:
         async with asyncio.timeout(within_s):
             return (await _get(url, max_bytes)).decode()
     except TimeoutError:
-        raise BadResponseError(f"does not answer within {within_s:.3g} s", may_pass=True) from None
+        raise BadResponseError(f"did not respond within {within_s:.3g} s", may_pass=True) from None
     except ssl.SSLError as error:
         raise BadResponseError(f"cannot be reached with TLS ({error.reason})") from error
     except OSError as error:
@@ -49,9 +49,9 @@ async def get(url: str, max_bytes: int, within_s: float) -> str:
             f"cannot be reached ({cause or 'no connection'})", may_pass=True
         ) from error
     except EOFError as error:
-        raise BadResponseError("breaks its answer off", may_pass=True) from error
+        raise BadResponseError("sent an incomplete response", may_pass=True) from error
     except (ValueError, h11.ProtocolError) as error:
-        raise BadResponseError("does not answer with text over HTTP") from error
+        raise BadResponseError("did not send a valid HTTP text response") from error
 
 
 async def _get(url: str, max_bytes: int) -> bytes:
@@ -85,11 +85,11 @@ async def _read_response(
             body += event.data
         elif isinstance(event, h11.Response | h11.InformationalResponse):
             if (status := event.status_code) != HTTPStatus.OK:
-                reason = f"answers with HTTP status {status}"
+                reason = f"responded with HTTP status {status}"
                 raise BadResponseError(reason, may_pass=status in _NOT_NOW)
             announced_bytes = int(dict(event.headers).get(b"content-length", 0))
         if max(len(body), announced_bytes) > max_bytes:
-            raise BadResponseError(f"answers with more than {max_bytes:,} bytes")
+            raise BadResponseError(f"responded with more than {max_bytes:,} bytes")
     return bytes(body)
 
 

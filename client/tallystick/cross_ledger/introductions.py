@@ -90,16 +90,16 @@ class Introduction:
         """
         try:
             if len(text) > limits.MAX_INTRODUCTION_BYTES:
-                raise FieldError(f"it has more than {limits.MAX_INTRODUCTION_BYTES:,} characters")
+                raise FieldError(f"it is longer than {limits.MAX_INTRODUCTION_BYTES:,} characters")
             text = text.removeprefix("\ufeff")  # `Path.read_text` keeps the byte-order mark
             content = signed_json.parse_text(FORMAT, text, _NAMES)
             key = PublicKey(signed_json.bytes_of("key", content["key"], KEY_BYTES))
             signed_json.require_signature(content, key)
             if not is_acceptable_key(key):
-                raise FieldError("anybody can sign with its key")
+                raise FieldError("its key is weak, so anyone can forge its signature")
             for name in _TEXTS:
                 if not isinstance(content[name], str):
-                    raise FieldError(f"{name} must be a text")
+                    raise FieldError(f"{name} must be a string")
             encode_symbol(content["symbol"])
             require_uint("exponent", content["exponent"], MAX_UNIT_EXPONENT)
             return cls(
@@ -116,7 +116,7 @@ class Introduction:
             )
         except LedgerError as error:
             raise InvalidArgument(
-                f"This is no introduction: {error}.", advice="Ask the account's owner for one."
+                f"Invalid introduction: {error}.", advice="Ask the account's owner for a valid one."
             ) from error
 
 
@@ -179,8 +179,8 @@ def require_url(url: str) -> str:
     except ValueError:
         pass
     raise InvalidArgument(
-        f"{url[:100]!r} cannot be the URL of an agent.",
-        advice="It looks like https://agent.example:8443/path, without user name or query.",
+        f"Invalid relayer URL: {url[:100]!r}.",
+        advice="Use a URL like https://agent.example:8443/path, without a user name or query.",
     )
 
 
@@ -188,7 +188,7 @@ def _history(content: dict[str, Any]) -> History:
     try:
         genesis = Genesis.decode(base64.b64decode(content["genesis"], validate=True))
     except ValueError as error:
-        raise FieldError(f"its genesis is none: {error}") from error
+        raise FieldError(f"its genesis is invalid: {error}") from error
     if not content["members"]:
         return History.from_genesis(genesis)
     return MembersFile.parse(content["members"]).verify(genesis)

@@ -106,7 +106,7 @@ class RouteOffer:
         for name, (least, most) in _RANGES.items():
             require_uint(name, getattr(self, name), most, least)
         if self.least > self.most:
-            raise FieldError(f"least is {self.least}, more than most")
+            raise FieldError(f"least ({self.least}) is greater than most")
 
 
 def sign_offers(offers: Iterable[RouteOffer], key: SigningKey) -> str:
@@ -120,7 +120,7 @@ def sign_offers(offers: Iterable[RouteOffer], key: SigningKey) -> str:
         for each in offers
     ]
     if len(listed) > limits.MAX_ROUTE_OFFERS:
-        raise InvalidArgument(f"One text has at most {limits.MAX_ROUTE_OFFERS} offers.")
+        raise InvalidArgument(f"Too many offers. The limit is {limits.MAX_ROUTE_OFFERS}.")
     return signed_json.sign_text(FORMAT, {"offers": listed}, key)
 
 
@@ -134,15 +134,15 @@ def read_offers(text: str, public_key: bytes) -> list[RouteOffer]:
     """
     try:
         if len(text) > limits.MAX_OFFERS_BYTES:
-            raise FieldError(f"it has more than {limits.MAX_OFFERS_BYTES:,} characters")
+            raise FieldError(f"it is longer than {limits.MAX_OFFERS_BYTES:,} characters")
         content = signed_json.parse_text(FORMAT, text, ("offers",))
         signed_json.require_signature(content, public_key)
         listed = content["offers"]
         if not isinstance(listed, list) or len(listed) > limits.MAX_ROUTE_OFFERS:
-            raise FieldError(f"offers must be a list of at most {limits.MAX_ROUTE_OFFERS}")
+            raise FieldError(f"offers must be a list of at most {limits.MAX_ROUTE_OFFERS} items")
         return [_offer(each) for each in listed]
     except LedgerError as error:
-        raise InvalidArgument(f"This is no list of offers: {error}.") from error
+        raise InvalidArgument(f"Invalid list of offers: {error}.") from error
 
 
 def _offer(value: object) -> RouteOffer:

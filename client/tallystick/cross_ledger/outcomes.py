@@ -75,12 +75,14 @@ class Outcomes:
                 if not isinstance(_ending(payment, end), Capture):
                     end = await self._ends.confirmed(payment, signer)
             if end is None:
-                raise ProtocolError("only one node says that the money is back")
+                raise ProtocolError("only one node reports that the funds were returned")
             record = _ending(payment, end)
         except TimeoutError:
-            raise _under_way(payment, "is under way") from None
+            raise _under_way(payment, "is in progress") from None
         except TallystickError as error:
-            raise _under_way(payment, f"may be under way ({error.details.rstrip('.')})") from error
+            raise _under_way(
+                payment, f"may be in progress ({error.details.rstrip('.')})"
+            ) from error
         if isinstance(record, Capture):
             until_s = max(until_s, self.loop.time() + limits.PROOF_GRACE_S)
             return await self._proved(payment, end, record, signer, until_s)
@@ -95,7 +97,7 @@ class Outcomes:
         signer: Signer | SigningKey | None,
         until_s: float,
     ) -> BridgedPayment:
-        capture, name = None, "the agent"
+        capture, name = None, ("the relayer")
         asking = asyncio.create_task(self._transfer(payment, record.delivered))
         try:
             async with asyncio.timeout_at(until_s):
@@ -104,18 +106,18 @@ class Outcomes:
             crossing = check_crossing(capture, transfer)
             proved = crossing.hold, crossing.payee, crossing.amount
             if proved != (payment.hold, payment.destination.account, payment.destination.amount):
-                raise ProofError("they are of another payment")
+                raise ProofError("they belong to a different payment")
         except (TimeoutError, BadResponseError, ProofError, TallystickError) as error:
             why = f"{name} {error}"
             if isinstance(error, TimeoutError):
-                why = f"{name if capture else 'the ledger'} gave no receipt in time"
+                why = f"{name if capture else 'the ledger'} did not provide a receipt in time"
             elif isinstance(error, ProofError):
-                why = f"the two receipts do not fit: {error}"
+                why = f"the two receipts do not match: {error}"
             elif isinstance(error, TallystickError):
                 why = error.details.rstrip(".")
             unproved = PaymentUnproved(
-                f"The agent has charged hold {payment.hold.hex()} in record {end.sequence}, but "
-                f"nothing proves yet that the payee was paid: {why}.",
+                f"The relayer captured hold {payment.hold.hex()} in record {end.sequence}, but "
+                f"there is no proof yet that the payee was paid: {why}.",
                 payment.hold,
                 payment.account,
             )
@@ -150,12 +152,12 @@ class Outcomes:
                     payment.account, sequence, quorum=quorum, signer=signer
                 )
         if found is None:
-            raise ProtocolError(f"No node has a receipt of record {sequence}.")
+            raise ProtocolError(f"No node has a receipt for record {sequence}.")
         return found
 
     async def _transfer(self, payment: BegunPayment, sequence: int) -> SignedReceipt:
         if not sequence:
-            raise BadResponseError("has named no transfer")
+            raise BadResponseError("did not identify a transfer")
         agent, payee = self._parties(payment)
         return await self.agents.receipt(agent, payee, sequence, payment.hold)
 
@@ -169,7 +171,9 @@ class Outcomes:
                 next(each for each in agents if each.account == payment.agent_account),
                 next(each for each in payees if payment.destination.is_on(each.ledger_id)),
             )
-        raise InvalidArgument("the address book lacks its agent or the payee's ledger")
+        raise InvalidArgument(
+            "the payment's relayer or the payee's ledger is missing from the address book"
+        )
 
 
 def _ending(payment: BegunPayment, end: HistoryRecord) -> Record | Raw | None:
@@ -179,13 +183,13 @@ def _ending(payment: BegunPayment, end: HistoryRecord) -> Record | Raw | None:
     try:
         return end.record
     except LedgerError as error:
-        raise ProtocolError(f"a node shows a record that is none: {error}") from error
+        raise ProtocolError(f"a node returned an invalid record: {error}") from error
 
 
 def _under_way(payment: BegunPayment, state: str) -> PaymentUnderWay:
     return PaymentUnderWay(
-        f"The payment of hold {payment.hold.hex()} {state}. If the agent does nothing, the money "
-        f"comes back at {format_instant(payment.expires_at_ns)} UTC.",
+        f"The payment with hold {payment.hold.hex()} {state}. If the relayer does nothing, the "
+        f"funds are returned at {format_instant(payment.expires_at_ns)} UTC.",
         payment.hold,
         payment.account,
     )
@@ -194,11 +198,11 @@ def _under_way(payment: BegunPayment, state: str) -> PaymentUnderWay:
 def _returned(payment: BegunPayment, release: Release | None) -> PaymentReturned:
     hold, ids = payment.hold.hex(), (payment.hold, payment.account)
     if release is None:
-        expired = PaymentExpired(f"Hold {hold} has expired, and the money is back.", *ids)
+        expired = PaymentExpired(f"Hold {hold} has expired, and the funds were returned.", *ids)
         expired.reason = ReturnReason.NONE
         return expired
     reason = next((each for each in ReturnReason if each == release.reason), release.reason)
-    why = reason.text if isinstance(reason, ReturnReason) else f"Its reason is number {reason}."
-    error = PaymentReturned(f"The agent gave hold {hold} back. {why}", *ids)
+    why = reason.text if isinstance(reason, ReturnReason) else (f"The reason code is {reason}.")
+    error = PaymentReturned(f"The relayer released hold {hold}. {why}", *ids)
     error.reason = reason
     return error

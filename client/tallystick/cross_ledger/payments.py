@@ -82,9 +82,10 @@ class BegunPayment:
     def taking(self, reference: int | str) -> ReferenceTaken:
         """Returns the error for reusing this payment's reference in a different payment."""
         return ReferenceTaken(
-            f"Reference {reference} was used for another payee or amount, in the payment of hold "
-            f"{self.hold.hex()}.",
-            advice="Look at its outcome first. Only if you mean another one, use a new reference.",
+            f"Reference {reference} was already used for a different payee or amount, in the "
+            f"payment with hold {self.hold.hex()}.",
+            advice="Check that payment's outcome first. Use a new reference only if you intend a "
+            "separate payment.",
         )
 
 

@@ -77,7 +77,7 @@ class RelayerClient:
         except BadResponseError as error:
             offers = str(error)
         except InvalidArgument as error:
-            offers = f"sends offers that are not valid ({_shown(error.__cause__ or error.details)})"
+            offers = f"sent invalid offers ({_shown(error.__cause__ or error.details)})"
         # An unresponsive relayer must not delay every payment that uses another one.
         is_silent = isinstance(offers, str) and self._clock_s() - began_s > limits.OFFERS_KEPT_S / 2
         heard = _Response(
@@ -105,9 +105,7 @@ class RelayerClient:
             except LedgerError:
                 _verify(receipt, await self._newer(agent, history))
         except LedgerError as error:
-            raise BadResponseError(
-                f"shows a receipt that proves nothing ({_shown(error)})"
-            ) from error
+            raise BadResponseError(f"sent an invalid receipt ({_shown(error)})") from error
         return receipt
 
     async def _newer(self, agent: Introduction, history: History) -> History:

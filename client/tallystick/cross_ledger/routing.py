@@ -50,16 +50,16 @@ class RouteRequest:
     def _objection(self, route: Route, agent: Introduction, now_ns: int) -> str:
         offer, here, there = route.offer, writer(agent), writer(self.payee)
         if offer.valid_until_ns <= now_ns:
-            return "has an offer that has expired"
+            return "has only an expired offer"
         if not offer.least <= route.amount <= offer.most:
-            return f"pays from {there(offer.least)} to {there(offer.most)}"
+            return f"only delivers amounts from {there(offer.least)} to {there(offer.most)}"
         highest = MAX_AMOUNT if self.at_most is None else self.at_most
         if route.price > highest:
-            return f"asks {here(route.price)}, more than {here(highest)}"
+            return f"charges {here(route.price)}, more than {here(highest)}"
         if route.held_s > self.most_held_s:
             return (
-                f"needs the money on hold for up to {route.held_s:,.0f} s, "
-                f"longer than {self.most_held_s:,.0f} s"
+                f"needs the funds on hold for up to {route.held_s:,.0f} s, longer than "
+                f"{self.most_held_s:,.0f} s"
             )
         return ""
 

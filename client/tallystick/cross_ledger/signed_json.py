@@ -40,13 +40,13 @@ def require_signature(content: Mapping[str, object], key: bytes) -> None:
     signature = bytes_of("signature", content["signature"], SIGNATURE_BYTES)
     signed = {name: value for name, value in content.items() if name != "signature"}
     if not is_valid_signature(key, _message(signed), signature):
-        raise FieldError(f"the key {key.hex()} did not sign it")
+        raise FieldError(f"it was not signed by key {key.hex()}")
 
 
 def object_of(name: str, value: object, names: Collection[str]) -> dict[str, Any]:
     """Returns `value`, or raises FieldError unless it has exactly the keys `names`."""
     if not isinstance(value, dict) or value.keys() != set(names):
-        raise FieldError(f"{name} must be an object with {', '.join(names)}")
+        raise FieldError(f"{name} must be an object with the keys {', '.join(names)}")
     return value
 
 

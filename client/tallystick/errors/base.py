@@ -80,7 +80,7 @@ class HoldExhausted(TallystickError):  # noqa: N818 - says what happened
     """
 
     code = "HOLD_EXHAUSTED"
-    default_advice = "End the stream; the usage until then is charged."
+    default_advice = "End the stream. Usage up to this point will be charged."
 
     def __init__(self, pinned: int, written: str = "") -> None:
         super().__init__(f"The hold covers no more than {written or pinned}.")
@@ -101,8 +101,8 @@ class ConnectionFailed(TallystickError):  # noqa: N818 - says what happened
     summary = "Payments are not available at the moment."
     retryable = True
     default_advice = (
-        "Check the endpoints and the CA, and that a majority of the nodes runs. If all nodes that "
-        "the profile names have left the ledger: tallystick members take FILE."
+        "Check the endpoints and the CA, and that a majority of the nodes are running. If every "
+        "node in the profile has left the ledger, run: tallystick members take FILE."
     )
 
 
@@ -111,7 +111,7 @@ class AccessDenied(TallystickError):  # noqa: N818 - says what happened
 
     code = "ACCESS_DENIED"
     summary = "This is not allowed."
-    default_advice = "Use a key of the principal that owns this, or an AUDIT key."
+    default_advice = "Use a key of the owning principal, or an AUDIT key."
 
 
 class ProtocolError(TallystickError):
@@ -130,7 +130,9 @@ class LedgerForked(TallystickError):  # noqa: N818 - says what happened
     """
 
     code = "LEDGER_FORKED"
-    default_advice = "Keep both notes as evidence. Do not rely on this ledger until this is clear."
+    default_advice = (
+        "Keep both checkpoints as evidence. Do not rely on this ledger until the fork is resolved."
+    )
 
     def __init__(
         self,
@@ -153,7 +155,7 @@ class LedgerRestored(LedgerForked):
     """
 
     code = "LEDGER_RESTORED"
-    default_advice = "Send again what is missing. Receipts show what it was."
+    default_advice = "Use your receipts to identify the lost records, and resubmit them."
 
     def __init__(
         self, one: str, other: str, *, last_sequence: int, lost: int, decisions: str
@@ -161,8 +163,8 @@ class LedgerRestored(LedgerForked):
         super().__init__(
             one,
             other,
-            "The operators have restored this ledger from a back-up. Of what the earlier "
-            f"checkpoint covers, all after record {last_sequence:,} is gone: {lost:,} envelopes.",
+            "The operators restored this ledger from a backup. Everything in the earlier "
+            f"checkpoint after record {last_sequence:,} was lost: {lost:,} envelopes.",
         )
         self.last_sequence = last_sequence
         self.lost = lost
@@ -184,7 +186,7 @@ class OutcomeUnknown(TallystickError):  # noqa: N818 - says what happened
     """
 
     code = "OUTCOME_UNKNOWN"
-    summary = "Whether this was paid is not certain yet."
+    summary = "The outcome of this payment is not known yet."
     retryable = True
     default_advice = "Call resolve() with this error; do not pay again before it returns NEVER."
 

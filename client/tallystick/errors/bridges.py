@@ -21,7 +21,7 @@ class NoRoute(TallystickError):  # noqa: N818 - says what happened
     code = "NO_ROUTE"
     summary = "This payment is not possible at the moment."
     retryable = True
-    default_advice = "Try again later, or introduce another agent: tallystick introduce FILE."
+    default_advice = "Try again later, or add another relayer: tallystick introduce FILE."
 
     def __init__(self, payee: str, reasons: Mapping[str, str]) -> None:
         why = "; ".join(f"{agent} {reason}" for agent, reason in reasons.items())
@@ -36,7 +36,7 @@ class ReferenceTaken(TallystickError):  # noqa: N818 - says what happened
     """
 
     code = "REFERENCE_TAKEN"
-    default_advice = "Give each payment a reference of its own."
+    default_advice = "Use a different reference for each payment."
 
 
 class PaymentError(TallystickError):
@@ -62,7 +62,7 @@ class PaymentReturned(PaymentError):  # noqa: N818 - says what happened
     """
 
     code = "PAYMENT_RETURNED"
-    summary = "The payment was given back."
+    summary = "The payment was returned."
     default_advice = "Nothing was charged. To try again, use a new reference."
     reason: "ReturnReason | int" = 0
 
@@ -74,14 +74,14 @@ class PaymentExpired(PaymentReturned):
     """
 
     code = "PAYMENT_EXPIRED"
-    default_advice = "Ask the payee whether it was paid, before you pay with a new reference."
+    default_advice = "Ask the payee whether it was paid before retrying with a new reference."
 
 
 class PaymentUnderWay(PaymentError):  # noqa: N818 - says what happened
     """The cross-ledger payment appears to be pending, and the relayer may still pay."""
 
     code = "PAYMENT_UNDER_WAY"
-    summary = "The payment is under way."
+    summary = "The payment is in progress."
     retryable = True
     default_advice = "Do not pay again. Call bridges.outcome() with the hold later."
 
@@ -95,7 +95,7 @@ class PaymentUnproved(PaymentError):  # noqa: N818 - says what happened
     """
 
     code = "PAYMENT_UNPROVED"
-    summary = "The payment was charged, but its arrival is not proved yet."
+    summary = "The payment was charged, but its delivery is not confirmed yet."
     retryable = True
     default_advice = "Do not pay again. Call bridges.outcome() later, or ask the payee."
     capture: "SignedReceipt | None" = None

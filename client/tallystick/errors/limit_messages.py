@@ -12,10 +12,10 @@ if TYPE_CHECKING:
 _WINDOWS: Final = {"DAY": "daily", "MONTH": "monthly", "TOTAL": "total", "HELD": "hold"}
 _LIMITED: Final = {
     "KEY": "The {window} limit of this key",
-    "KEYS": "The {window} limit of a key above this one",
+    "KEYS": "The {window} limit of a parent key",
     "ACCOUNT": "The {window} limit of the account",
     "PRINCIPAL": "The {window} limit of the account's owner",
-    "PAYEE": "The limit of what this payee may keep on hold",
+    "PAYEE": "The limit on this payee's holds",
 }
 
 
@@ -26,8 +26,8 @@ def no_room(limit: "LimitDetail", resets_at_ns: int | None) -> str:
     """
     window = _WINDOWS[limit.window.name]
     whose = _LIMITED["KEYS" if limit.above else limit.target.name].format(window=window)
-    said = f"{whose} has no room for this."
+    said = f"{whose} would be exceeded."
     if resets_at_ns is not None:
         at = datetime.fromtimestamp(resets_at_ns // SECOND_NS, UTC)
         said += f" It resets at {at:%Y-%m-%d %H:%M} UTC."
-    return f"{said} There may be room when open holds end." if limit.by_holds else said
+    return (f"{said} A retry may succeed after open holds close.") if limit.by_holds else said

@@ -37,18 +37,18 @@ def not_installed(subject: str, error: ModuleNotFoundError, extra: str) -> Confi
     if extra not in _WITH_CORE or _has_core():
         return ConfigurationError(
             f"{subject} needs {error.name}, which is not installed.",
-            advice=f"Run: {install}" if install else f"Install Tallystick with its extra {extra}.",
+            advice=f"Run: {install}" if install else f"Install Tallystick with the {extra} extra.",
         )
     source = _source()
     again = _pip("install", "--force-reinstall", "--no-deps", "--no-cache-dir", *source)
     then = (
         f"run: {' && '.join(filter(None, (install, again)))}"
         if source
-        else "install Tallystick again, from its source."
+        else "reinstall Tallystick from source."
     )
     return ConfigurationError(
-        f"{subject} needs the Rust part of Tallystick, which is not installed:"
-        " there was no cargo or no C linker to build it with.",
+        f"{subject} needs Tallystick's Rust extension, which is not installed: cargo or a C "
+        "linker was missing at build time.",
         advice=f"Install Rust (https://rustup.rs) and a C compiler, then {then}",
     )
 

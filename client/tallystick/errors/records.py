@@ -105,7 +105,7 @@ class FundsHeld(FundsRefused, codes="FUNDS_HELD"):
     """The account has enough funds, but some are reserved by holds."""
 
     retryable = True
-    summary = "The balance is too low while other requests run."
+    summary = "The balance is too low while other requests are in progress."
 
 
 class CreditInUse(FundsRefused, codes="CREDIT_IN_USE"):

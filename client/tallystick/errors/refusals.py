@@ -103,7 +103,9 @@ class Receipt:
             IndexError: The index is out of range.
         """
         if not 0 <= index < self.record_count:
-            raise IndexError(f"record {index} of {self.record_count}")
+            raise IndexError(
+                f"record index {index} is out of range for {self.record_count} records"
+            )
         code, detail = 0, 0
         if self.result_bytes:
             code, _, detail, _ = _RESULT.unpack_from(self.result_bytes, index * limits.RESULT_BYTES)

@@ -100,7 +100,7 @@ class BlockingHold(Blocking[Hold]):
         except TallystickError as problem:
             if error is None:
                 raise
-            error.add_note(f"The hold {self.id.hex()} was not charged: {problem}")
+            error.add_note(f"Failed to capture hold {self.id.hex()}: {problem}")
 
 
 def opens(

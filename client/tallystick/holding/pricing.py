@@ -56,7 +56,9 @@ class Priced:
 def mandated(terms: CardTerms | None, mandate: MandateId) -> CardTerms:
     """Returns `terms` with `mandate` set, or raises InvalidArgument if it is None."""
     if terms is None:
-        raise InvalidArgument("A hold under a mandate needs a price.", advice="Pass terms=...")
+        raise InvalidArgument(
+            "A hold under a mandate requires pricing terms.", advice="Pass terms=..."
+        )
     return build(replace, terms, mandate=mandate)
 
 

@@ -168,7 +168,7 @@ class Hold:
             LookupError: Another process created the hold.
         """
         if self._receipt is None:
-            raise LookupError("this process did not reserve it")
+            raise LookupError("no receipt: another process created this hold")
         return self._receipt
 
     @property
@@ -224,16 +224,19 @@ class Hold:
         """
         if self._record.destination is not None:
             raise InvalidArgument(
-                "This hold has a destination, so it is not billed by what is observed.",
-                advice="Its payee calls client.holds.capture(..., destination=, delivered=).",
+                "Cannot observe usage on a cross-ledger hold.",
+                advice="The payee must call client.holds.capture(..., destination=, delivered=).",
             )
         if self._tariff is not None:
             raise InvalidArgument(
-                "A rate card prices this hold, so it is billed by usage.",
+                "This hold is priced by a rate card, so it requires usage instead of an amount.",
                 advice="Call observe_usage(...), or capture(amount, usage=...).",
             )
         if require_amount(amount) < self._observed or not self._is_open:
-            raise InvalidArgument("A hold observes the sum so far, never less, until it has ended.")
+            raise InvalidArgument(
+                "The observed amount is cumulative and must not decrease, and the hold must "
+                "still be open."
+            )
         self._observed = min(amount, self.maximum)  # charged even if this is cancelled below
         self._source = source
         self._owe()
@@ -275,12 +278,12 @@ class Hold:
         """
         if self._tariff is None or not any(self._tariff.card):
             raise InvalidArgument(
-                "No rate card prices this hold.",
-                advice="Call observe(amount). Under a quote, pass that to reserve(quote=...), or "
-                "call capture(amount, usage=...).",
+                "This hold is not priced by a rate card.",
+                advice="Call observe(amount). For a hold priced by a quote, pass "
+                "reserve(quote=...), or call capture(amount, usage=...).",
             )
         if not self._is_open:
-            raise InvalidArgument("The hold has ended.")
+            raise InvalidArgument("The hold is already closed.")
         counted = parse_usage(usage) if isinstance(usage, str) else usage
         self._reading = _Reading(counted, tier, region)  # charged even if this is cancelled below
         self._source = source
@@ -299,7 +302,7 @@ class Hold:
         """Prices the latest observed usage, and stores the bill if the hold covers it."""
         reading = self._reading
         if reading is None:
-            raise InvalidArgument("Nothing was observed.")
+            raise InvalidArgument("No usage has been observed.")
         reader = self._payee or self._payer
         card = await CardReader(self._connection).card_of(
             tariff.card, tariff.model, reader, None, quote=tariff.quote
@@ -310,7 +313,8 @@ class Hold:
             place = " in ".join(filter(None, (reading.tier, reading.region)))
             error = InvalidArgument(
                 f"The terms of this hold do not permit {place}.",
-                advice="Name tiers and regions when you make them: card.terms(model, tiers=[...]).",
+                advice="List the allowed tiers and regions in the terms: card.terms(model, "
+                "tiers=[...]).",
             )
             error.code = Code.PRICE_NOT_AGREED.name
             raise error
@@ -514,8 +518,9 @@ class Hold:
         chosen = signer or self._payee
         if chosen is None:
             raise InvalidArgument(
-                "Only the payee may do this to a hold.",
-                advice="Pass reserve(payee=...) or signer=...; a payer waits for the expiry.",
+                "Only the payee can capture or release a hold.",
+                advice="Pass reserve(payee=...) or signer=.... A payer must wait for the hold to "
+                "expire.",
             )
         return chosen
 
@@ -558,7 +563,7 @@ class Reservation:
         except TallystickError as problem:
             if error is None:
                 raise
-            error.add_note(f"The hold {self._hold.id.hex()} was not charged: {problem}")
+            error.add_note(f"Failed to capture hold {self._hold.id.hex()}: {problem}")
             # notes on CancelledError or GeneratorExit are never shown
             if not isinstance(error, Exception):
                 report(what, problem)
@@ -569,7 +574,7 @@ class Reservation:
             try:
                 self._hold = await asyncio.shield(opening)
             except asyncio.CancelledError:
-                self._finisher.start(_give_back(opening), "Giving a hold back")
+                self._finisher.start(_give_back(opening), "Releasing a hold")
                 raise
         return self._hold
 

@@ -63,7 +63,7 @@ class PastCaptures:
             InvalidArgument: `window` is less than 1.
         """
         if window < 1:
-            raise InvalidArgument("A window of the past has at least one capture.")
+            raise InvalidArgument("window must be at least 1.")
         self._window = window
         self._past: OrderedDict[tuple[AccountId, str], _Past] = OrderedDict()
 
@@ -163,9 +163,9 @@ class RollingP95:
             InvalidArgument: An argument is out of range.
         """
         if not 1 <= percent <= _PERCENT:
-            raise InvalidArgument("A percentile is 1 to 100.")
+            raise InvalidArgument("percent must be from 1 to 100.")
         if (slice_size is not None and slice_size < 1) or (ahead is not None and ahead < 0):
-            raise InvalidArgument("A slice is at least 1, what is kept ahead at least 0.")
+            raise InvalidArgument("slice_size must be at least 1, and ahead must be at least 0.")
         self._past = past
         self._label = label
         self._slice_size = slice_size

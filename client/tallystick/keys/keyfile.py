@@ -102,7 +102,7 @@ class KeyFile:
         if _BARE_SEED.fullmatch(text.strip()):
             return cls(SigningKey(bytes.fromhex(text.strip())))
         if not text.strip():
-            raise ConfigurationError(f"{where} is empty.", advice="Take it from a backup.")
+            raise ConfigurationError(f"{where} is empty.", advice="Restore it from a backup.")
         try:
             fields = parse_toml(text)
         except SavedTextError as error:
@@ -116,8 +116,8 @@ class KeyFile:
         key = SigningKey(_hex(fields, "seed", limits.SEED_BYTES, where))
         if _hex(fields, "public_key", limits.KEY_BYTES, where) != key.public_key:
             raise ConfigurationError(
-                f"In {where}, public_key is not that of seed.",
-                advice="The file is damaged: take it from a backup.",
+                f"In {where}, public_key does not match seed.",
+                advice="The file is corrupt. Restore it from a backup.",
             )
         principal = None
         if "principal" in fields:
@@ -137,7 +137,7 @@ class KeyFile:
         principal = self.principal or fallback
         if principal is None:
             raise ConfigurationError(
-                f"The file of the key {self.key.public_key.hex()} names no principal.",
+                f"The key file for {self.key.public_key.hex()} has no principal.",
                 advice='If the key is registered, add the line principal = "ID" to its file. If it '
                 "is not, run: tallystick principal new NAME --key-file FILE",
             )
@@ -252,7 +252,7 @@ def _hex(fields: dict[str, object], name: str, length: int, where: str) -> bytes
     except ValueError:
         raw = b""
     if len(raw) != length:
-        raise ConfigurationError(f"In {where}, {name} is not {2 * length} hexadecimal digits.")
+        raise ConfigurationError(f"In {where}, {name} must be {2 * length} hexadecimal digits.")
     return raw
 
 

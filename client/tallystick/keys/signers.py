@@ -60,7 +60,7 @@ class Signers:
         """
         if self._default is None:
             raise ConfigurationError(
-                "The client has no key to sign with.", advice="Pass a signer, or name a key file."
+                "The client has no signing key.", advice="Pass a signer, or specify a key file."
             )
         return self._default
 
@@ -80,7 +80,7 @@ class Signers:
         principal = self.operator_of(signer.public_key)
         if principal is None:
             raise ConfigurationError(
-                "The genesis does not say whose key this is.",
+                "The key's principal is unknown, because it is not an operator key in the genesis.",
                 advice="Pass Signer(key, principal).",
             )
         return self.get(Signer(signer, principal, "operator"))
@@ -117,7 +117,7 @@ class Signers:
         if signer is None and self.read_principal is not None:
             return self.read_principal
         raise ConfigurationError(
-            "The owner of this key is not known.", advice="Name the principal, or pass a Signer."
+            "The key's principal is unknown.", advice="Specify the principal, or pass a Signer."
         )
 
     def key_to_read(
@@ -141,7 +141,7 @@ class Signers:
             key = self._default.key
         if key is None:
             raise ConfigurationError(
-                "The client has no key to read with.",
-                advice="Pass a signer or a read_key, or name a key file: reads are signed too.",
+                "The client has no key for signing read requests.",
+                advice="Pass a signer or a read_key, or specify a key file.",
             )
         return key

@@ -55,7 +55,9 @@ class ExchangeQuote(SignedOffer[SignedExchange]):
         """
         output = self.signed.output_of(require_amount(amount))
         if output == 0:
-            raise InvalidArgument("The amount is so small that the quote gives nothing for it.")
+            raise InvalidArgument(
+                "The amount is too small: at this quote's rate it rounds down to zero."
+            )
         return output
 
     @classmethod

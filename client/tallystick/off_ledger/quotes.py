@@ -81,7 +81,7 @@ class Quote(SignedOffer[SignedQuote]):
         try:
             return pricing.price(self.signed.lines, (), dict(usage.lines), served)
         except pricing.UnpricedError as error:
-            raise InvalidArgument(f"The quote has no price: {error}.") from error
+            raise InvalidArgument(f"The quote has no price for this usage: {error}.") from error
 
     @classmethod
     def _has_size(cls, size: int) -> bool:

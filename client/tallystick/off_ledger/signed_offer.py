@@ -73,10 +73,10 @@ class SignedOffer(Generic[_Signed]):
             InvalidArgument: The bytes are not a valid quote of this type.
         """
         if not cls._has_size(len(data)):
-            raise InvalidArgument(f"{len(data)} bytes are not {cls._NAME}.")
+            raise InvalidArgument(f"Invalid length for {cls._NAME}: {len(data)} bytes.")
         magic, version, reserved, ledger = _HEAD.unpack_from(data)
         if (magic, version, reserved) != (cls._MAGIC, FORMAT_VERSION, 0):
-            raise InvalidArgument(f"These bytes are not {cls._NAME} of a known version.")
+            raise InvalidArgument(f"The data is not {cls._NAME} in a supported format version.")
         return cls(LedgerId(ledger), build(cls._SIGNED.of_body, data[_HEAD.size :]))
 
     @classmethod
@@ -90,7 +90,7 @@ class SignedOffer(Generic[_Signed]):
             data = bytes.fromhex(text.strip())
         except ValueError as error:
             name = cls._NAME[0].upper() + cls._NAME[1:]
-            raise InvalidArgument(f"{name} is hexadecimal digits.") from error
+            raise InvalidArgument(f"{name} must be a hexadecimal string.") from error
         return cls.decode(data)
 
     @classmethod
@@ -118,5 +118,5 @@ def end_of(
     if not_after_ns is not None:
         return not_after_ns
     if valid_for_s is None:
-        raise InvalidArgument("A quote needs an end.", advice="Pass valid_for_s.")
+        raise InvalidArgument("A quote requires an expiry.", advice="Pass valid_for_s.")
     return TimestampNs(environment.now_ns() + int(valid_for_s * _NS_PER_S))

@@ -126,12 +126,12 @@ class Voucher:
             InvalidArgument: The bytes are not a valid voucher.
         """
         if len(data) != VOUCHER_BYTES:
-            raise InvalidArgument(f"A voucher has {VOUCHER_BYTES} bytes, not {len(data)}.")
+            raise InvalidArgument(f"A voucher must be {VOUCHER_BYTES} bytes, not {len(data)}.")
         magic, version, reserved, ledger, channel, amount, commitment, signature = _LAYOUT.unpack(
             data
         )
         if (magic, version, reserved) != (vouchers.MAGIC, vouchers.FORMAT_VERSION, 0):
-            raise InvalidArgument("These bytes are not a voucher of a known version.")
+            raise InvalidArgument("The data is not a voucher in a supported format version.")
         return cls(
             LedgerId(ledger),
             ChannelId(channel),
@@ -150,7 +150,7 @@ class Voucher:
         try:
             data = bytes.fromhex(text.strip())
         except ValueError as error:
-            raise InvalidArgument("A voucher is 320 hexadecimal digits.") from error
+            raise InvalidArgument("A voucher must be 320 hexadecimal digits.") from error
         return cls.decode(data)
 
     @property

@@ -77,7 +77,7 @@ class PriceCatalog:
             if fits and card.effective_from_ns <= at_ns:
                 best = card if best is None else max(best, card, key=_date)
         if best is None:
-            raise UnknownModel(f"{provider} has no card in {unit} at that time.")
+            raise UnknownModel(f"{provider} has no rate card in {unit} at the requested time.")
         return best
 
     def unit_of(self, provider: str) -> str:
@@ -110,7 +110,7 @@ class PriceCatalog:
                 return Found(place, name, rules is not None and not rules.names(model, name))
             if name is not None and rules is not None:
                 break  # the first matching rule wins, even if it leads to no price
-        raise UnknownModel(f"The book {self.name} has no prices of {provider} for {model}.")
+        raise UnknownModel(f"Price catalog {self.name} has no prices of {provider} for {model}.")
 
     def price(
         self,
@@ -136,7 +136,7 @@ class PriceCatalog:
         charge = card.price(usage, Served(found.model, at_ns, tier, region))
         if not found.is_guess:
             return charge
-        note = f"the book does not name {model}; the price is that of {found.model}"
+        note = f"the catalog does not list {model}; priced as {found.model}"
         return replace(charge, notes=(note,))
 
     def offers(

@@ -25,16 +25,16 @@ class PriceError(TallystickError):
 class UnpricedReason(Enum):
     """The reason that a usage has no price."""
 
-    NO_LINE = "no line for this model and meter in this tier and region"
-    NOT_NOW = "lines exist, but none covers this instant and input length"
-    SAME_AS = "its line says SAME_AS another meter that has no price of its own"
-    NO_TIER = "the card knows no such service tier"
-    NO_REGION = "the card knows no such region"
-    AMBIGUOUS = "the card has two names with this text"
-    SEVERAL_BANDS = "the calls of this answer have different prices by their length"
-    NOT_IN_FORCE = "the card is not in force then"
-    NO_CARD = "no published card of this provider that is in force has the model"
-    NO_BAND = "the price list has one for shorter requests only"
+    NO_LINE = "no price line matches this model, meter, tier and region"
+    NOT_NOW = "no price line covers this time and input length"
+    SAME_AS = "its SAME_AS line refers to a meter that has no price of its own"
+    NO_TIER = "the service tier is not on the rate card"
+    NO_REGION = "the region is not on the rate card"
+    AMBIGUOUS = "the name is ambiguous on the rate card"
+    SEVERAL_BANDS = "the model calls in this response fall into different input-length price bands"
+    NOT_IN_FORCE = "the rate card is not in force at that time"
+    NO_CARD = "the model is not on any of this provider's rate cards in force"
+    NO_BAND = "the price list covers only shorter requests"
 
 
 class Unpriced(PriceError):  # noqa: N818 - says what happened
@@ -48,7 +48,9 @@ class Unpriced(PriceError):  # noqa: N818 - says what happened
     """
 
     code = "UNPRICED"
-    default_advice = "Add the line to the card, or a SAME_AS or FREE line if that is what is meant."
+    default_advice = (
+        "Add a price line to the rate card, or a SAME_AS or FREE line if that is intended."
+    )
 
     def __init__(self, provider: str, model: str, meter: str, reason: UnpricedReason) -> None:
         super().__init__(f"{provider} {model} has no price for {meter}: {reason.value}.")
@@ -62,19 +64,19 @@ class UnknownModel(PriceError):  # noqa: N818 - says what happened
     """The price catalog has no such provider or model."""
 
     code = "UNKNOWN_MODEL"
-    default_advice = "`PriceCatalog.providers` and `Card.models` list what there is."
+    default_advice = "See `PriceCatalog.providers` and `Card.models` for the available names."
 
 
 class LineReason(Enum):
     """The reason that a price line is invalid."""
 
-    NAME = "a name is empty, too long or holds control characters"
-    PRICE_RANGE = "the price is no integer of 64 bits"
-    ZERO_WITHOUT_FREE = "the price is zero but the line does not say FREE"
-    FREE_WITH_PRICE = "the line says FREE but has a price"
-    SAME_AS_SHAPE = "a SAME_AS line names itself, has a price, or is FREE"
+    NAME = "a name is empty, too long or contains control characters"
+    PRICE_RANGE = "the price is not an unsigned 64-bit integer"
+    ZERO_WITHOUT_FREE = "the price is zero but the line is not marked FREE"
+    FREE_WITH_PRICE = "the line is marked FREE but has a price"
+    SAME_AS_SHAPE = "a SAME_AS line refers to itself, has a price, or is FREE"
     ANY_FLAG = "a field is ANY without the flag, or the flag is set without such a field"
-    THRESHOLD = "a threshold or least quantity is no integer of 64 bits"
+    THRESHOLD = "a threshold or minimum quantity is not an unsigned 64-bit integer"
     WINDOW = "the window is empty or outside the week"
     OVERLAP = "two lines price the same meter at the same time and threshold"
 
@@ -83,7 +85,7 @@ class LineRefused(PriceError):  # noqa: N818 - says what happened
     """A price line is invalid, or overlaps another line on the same rate card."""
 
     code = "LINE_REFUSED"
-    default_advice = "Correct the line."
+    default_advice = "Fix the price line."
 
     def __init__(self, reason: LineReason, detail: str) -> None:
         super().__init__(f"{detail}: {reason.value}.")
@@ -93,21 +95,21 @@ class LineRefused(PriceError):  # noqa: N818 - says what happened
 class UsageReason(Enum):
     """The reason that a response's usage cannot be read."""
 
-    NO_USAGE = "there is no usage object"
-    UNKNOWN_SHAPE = "no known API reports usage in this shape"
-    NO_INPUT_COUNT = "it does not say how much went in"
-    NO_OUTPUT_COUNT = "it does not say how much came out, and no total shows that nothing did"
-    NULL_DETAILS = "a detail object is null: how the tokens split is unknown"
-    NOT_A_COUNT = "a count is no integer of 0 to 2^64 - 1"
-    CACHE_ABOVE_INPUT = "more tokens were cached than went in"
-    PART_ABOVE_WHOLE = "a part is larger than the whole it is part of"
-    TOTAL_MISMATCH = "its total is not the sum of its parts"
-    AMBIGUOUS_OVERLAP = "two parts may overlap and it does not say by how much"
-    FOREIGN_COUNTS = "it has counts of another API, which this adapter would lose"
-    UNREAD = "its price is not known here, so a bill without it could be wrong"
-    OTHER_MODEL = "tokens of another model, which has prices of its own"
-    CONTRADICTS = "the answer says two things of it"
-    PART = "this is a part of an answer, and the rest of it changes the price"
+    NO_USAGE = "the response has no usage object"
+    UNKNOWN_SHAPE = "the usage format is not recognised"
+    NO_INPUT_COUNT = "the input count is missing"
+    NO_OUTPUT_COUNT = "the output count is missing, and no total shows that it is zero"
+    NULL_DETAILS = "a details object is null, so the token breakdown is unknown"
+    NOT_A_COUNT = "a count is not an integer from 0 to 2^64 - 1"
+    CACHE_ABOVE_INPUT = "the cached token count exceeds the input token count"
+    PART_ABOVE_WHOLE = "a partial count exceeds the total that includes it"
+    TOTAL_MISMATCH = "the total does not equal the sum of its parts"
+    AMBIGUOUS_OVERLAP = "two counts may overlap by an unknown amount"
+    FOREIGN_COUNTS = "it contains counts in another API's format, which would be lost"
+    UNREAD = "its price is unknown, so ignoring it could produce a wrong bill"
+    OTHER_MODEL = "it includes tokens of another model, which has its own prices"
+    CONTRADICTS = "the response contains conflicting values"
+    PART = "the response is incomplete, and the missing part affects the price"
 
 
 class UsageRefused(PriceError):  # noqa: N818 - says what happened
@@ -119,7 +121,9 @@ class UsageRefused(PriceError):  # noqa: N818 - says what happened
     """
 
     code = "USAGE_REFUSED"
-    default_advice = "Bill from a count of your own (source GATEWAY_COUNTED), or not at all."
+    default_advice = (
+        "Bill from your own token count (source GATEWAY_COUNTED), or do not bill this request."
+    )
 
     def __init__(self, reason: UsageReason, detail: str = "", field: str = "") -> None:
         super().__init__(f"{detail or 'The usage object'}: {reason.value}.")
@@ -131,4 +135,4 @@ class BookUnreadable(PriceError):  # noqa: N818 - says what happened
     """A price catalog file is missing or malformed."""
 
     code = "BOOK_UNREADABLE"
-    default_advice = "Check the path, and which of the two books it is."
+    default_advice = "Check the path, and that the file is a LiteLLM or genai-prices catalog."

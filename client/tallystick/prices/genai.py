@@ -113,7 +113,9 @@ def import_genai(data: bytes, policy: ImportPolicy | None = None) -> PriceCatalo
     """
     raw = parse_json(data)
     if not isinstance(raw, list) or not raw:
-        raise BookUnreadable("This price book is a list of providers; the file is not.")
+        raise BookUnreadable(
+            "Invalid genai-prices catalog: expected a non-empty list of providers."
+        )
     report = ImportReport(NAME, hashlib.sha256(data).hexdigest())
     reader = Reader(report, policy or ImportPolicy())
     lines: dict[tuple[str, str, int], list[PriceLine]] = {}
@@ -258,7 +260,9 @@ def _provider(value: Json) -> tuple[str, list[Json]]:
     name = value.get("id") if isinstance(value, Mapping) else None
     models = value.get("models") if isinstance(value, Mapping) else None
     if not isinstance(name, str) or not is_name(name) or not isinstance(models, list):
-        raise BookUnreadable("A provider of this price book has no id or no models.")
+        raise BookUnreadable(
+            "Invalid genai-prices catalog: a provider has no valid id or no models."
+        )
     return name, models
 
 

@@ -122,15 +122,18 @@ def at_rate(card: Card, unit: str, rate: str, exponent: int = BOOK_EXPONENT) -> 
     """
     factor = parse_number(Literal(rate.strip()))
     if factor is None or factor.digits <= 0:
-        raise InvalidArgument(f"{rate!r} is not a rate.", advice="Write a number above 0: 0.92.")
+        raise InvalidArgument(
+            f"Invalid exchange rate: {rate!r}.", advice="Expected a number above 0, such as 0.92."
+        )
     coarse = max(0, BOOK_EXPONENT - exponent)
     lines = []
     for line in card.lines:
         steps = Exact(line.price * factor.digits, factor.exponent).scaled_half_up(-coarse)
         if line.price and not steps:
             raise InvalidArgument(
-                f"At this rate {line.meter.label} of {line.model} costs nothing in {unit}.",
-                advice="Check the rate, and the decimals of the unit.",
+                f"At this rate, the price of {line.meter.label} for {line.model} rounds to zero "
+                f"in {unit}.",
+                advice="Check the rate and the unit's number of decimals.",
             )
         lines.append(replace(line, price=steps * power_of_ten(coarse)))
     return replace(card, unit=unit, lines=tuple(lines))
@@ -216,8 +219,8 @@ def _check_step(card: Card, model: str, exponent: int) -> None:
         ]
         raise InvalidArgument(
             f"{exponent} decimals are too few for {model}: a small request costs less than "
-            f"{min(costs) // step + 1} of the unit's smallest step, and each charge is rounded to "
-            "whole ones.",
+            f"{min(costs) // step + 1} minor units, and each charge is rounded to a whole minor "
+            "unit.",
             advice=f"Publish it in a unit with {min([*enough, BOOK_EXPONENT])} decimals or more.",
         )
 
@@ -238,13 +241,14 @@ def served_usage(usage: Usage, served: Served, names: Names) -> ServedUsage:
 def _line(line: PriceLine, names: Names, exponent: int) -> Price:
     if line.model == ANY:
         raise InvalidArgument(
-            "A ledger's card has no line for any model.", advice="Name the models to publish."
+            "A rate card on the ledger cannot have a price line for a wildcard model.",
+            advice="Specify the models to publish.",
         )
     if line.at_least:
         raise InvalidArgument(
-            f"{line.model} bills at least {line.at_least} of {line.meter.label} for each request; "
-            "a ledger's card cannot say that.",
-            advice="Leave the model out, or publish a price that covers short requests, too.",
+            f"{line.model} bills at least {line.at_least} of {line.meter.label} per request, but "
+            "rate cards on the ledger do not support minimum quantities.",
+            advice="Omit the model, or publish a price that also covers short requests.",
         )
     same_as = NameId(NO_ID) if line.same_as is None else _name(names.meters, line.same_as)
     any_name = NameId(NO_ID)
@@ -267,7 +271,9 @@ def _scaled(price: int, exponent: int) -> int:
         return price * power_of_ten(exponent - BOOK_EXPONENT)
     scaled, rest = divmod(price, power_of_ten(BOOK_EXPONENT - exponent))
     if rest:
-        raise InvalidArgument(f"{price} nano-units are not whole with {exponent} decimals.")
+        raise InvalidArgument(
+            f"A price of {price} nano-units cannot be represented with {exponent} decimals."
+        )
     return scaled
 
 
@@ -275,5 +281,7 @@ def _name(names: Mapping[_Key, NameId], key: _Key) -> NameId:
     found = names.get(key)
     if found is None:
         label = key.label if isinstance(key, Meter) else key
-        raise InvalidArgument(f"{label!r} is no registered name.", advice="Register it first.")
+        raise InvalidArgument(
+            f"Name {label!r} is not registered on the ledger.", advice="Register it first."
+        )
     return found

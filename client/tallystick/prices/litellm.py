@@ -71,7 +71,7 @@ def import_litellm(data: bytes, policy: ImportPolicy | None = None) -> PriceCata
     """
     raw = parse_json(data)
     if not isinstance(raw, Mapping) or not raw:
-        raise BookUnreadable("LiteLLM's price book is an object of models; this is not.")
+        raise BookUnreadable("Invalid LiteLLM catalog: expected a non-empty JSON object of models.")
     report = ImportReport(NAME, hashlib.sha256(data).hexdigest(), entries=len(raw))
     importer = _Importer(Reader(report, policy or ImportPolicy()))
     lines: dict[tuple[str, str, int], list[PriceLine]] = {}

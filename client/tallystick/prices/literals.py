@@ -111,7 +111,7 @@ def parse_json(data: bytes) -> Json:
     try:
         parsed: Json = documents.parse_json(decode_text(data), parse_float=Literal)
     except SavedTextError as error:
-        raise BookUnreadable(f"This price book cannot be read: {error}.") from error
+        raise BookUnreadable(f"Failed to parse the price catalog: {error}.") from error
     return parsed
 
 

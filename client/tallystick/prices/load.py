@@ -62,7 +62,7 @@ def open_book(
         with path.open("rb") as file:
             packed = file.read(MAX_BOOK_BYTES + 1)
     except OSError as error:
-        raise BookUnreadable(f"{path} cannot be read: {error.strerror}.") from error
+        raise BookUnreadable(f"Failed to read {path}: {error.strerror}.") from error
     return import_book(_unpacked(packed), policy, seller)
 
 
@@ -81,7 +81,8 @@ def import_book(
     """
     if content.startswith(_SPREADSHEETS):
         raise BookUnreadable(
-            "This price list cannot be read: it is a spreadsheet (xlsx, xls or ods) or a ZIP file.",
+            "Unsupported price list format: the file is a spreadsheet (xlsx, xls or ods) or a "
+            "ZIP file.",
             advice='Open it and save it as "CSV UTF-8".',
         )
     try:
@@ -90,7 +91,7 @@ def import_book(
             return import_table(text, seller)
     except SavedTextError as error:
         raise BookUnreadable(
-            f"This price list cannot be read: {error}.", advice="Correct the file."
+            f"Invalid price list: {error}.", advice="Fix the file and try again."
         ) from error
     is_list = text.lstrip().startswith("[")
     return import_genai(content, policy) if is_list else import_litellm(content, policy)
@@ -102,7 +103,7 @@ def _unpacked(content: bytes) -> bytes:
             with gzip.GzipFile(fileobj=io.BytesIO(content)) as stream:
                 content = stream.read(MAX_BOOK_BYTES + 1)
         except (OSError, EOFError, zlib.error) as error:
-            raise BookUnreadable(f"The file's compression is broken: {error}.") from error
+            raise BookUnreadable(f"Failed to decompress the price catalog: {error}.") from error
     if len(content) > MAX_BOOK_BYTES:
-        raise BookUnreadable(f"A price book of more than {MAX_BOOK_BYTES:,} bytes is none.")
+        raise BookUnreadable(f"The price catalog exceeds the limit of {MAX_BOOK_BYTES:,} bytes.")
     return content

@@ -97,7 +97,10 @@ class Charge:
             InvalidArgument: The exponent is out of range.
         """
         if type(exponent) is not int or not 0 <= exponent <= MAX_UNIT_EXPONENT:
-            raise InvalidArgument(f"{exponent!r} is no unit's exponent.", advice="Money has 9.")
+            raise InvalidArgument(
+                f"Invalid unit exponent: {exponent!r}.",
+                advice="Expected an integer from 0 to 18. Money uses 9.",
+            )
         return round_half_up(self.micro_nano * power_of_ten(exponent), power_of_ten(15))
 
     def as_json(self) -> dict[str, object]:

@@ -182,7 +182,7 @@ def import_table(text: str, seller: Seller | None = None) -> PriceCatalog:
             lines += _lines(row.model, read)
         except LineRefused as error:
             raise row.complain(
-                "", f"is no price line: {error.message.removesuffix('.')}"
+                "", f"is not a valid price line: {error.message.removesuffix('.')}"
             ) from error
     report.lines = report.token_prices = report.exact_token_prices = len(lines)
     return PriceCatalog(NAME, (Card(seller.provider, unit, tuple(lines)),), report)
@@ -274,7 +274,7 @@ def _resolve_sign(possible: Currency, source: _Label, seller: Seller, *, is_chin
         candidates = possible[:1] if is_yuan else possible
     if len(candidates) > 1:
         codes = " or ".join(candidates)
-        raise source.error(f"names no unit: several currencies share such a sign; write {codes}")
+        raise source.error(f"has an ambiguous currency sign; write {codes}")
     return candidates[0]
 
 
@@ -286,14 +286,14 @@ def _draft(price: _Price, table: _Table, unit: str) -> Draft:
         return Draft(meter.label, cell, meter, 0)
     if table.has_commas and _MAYBE_THOUSANDS.fullmatch(number):
         raise error(
-            f"is {cell!r}: with decimal commas elsewhere, that may be thousands; write 1500 or 1,50"
+            f"is {cell!r}, which is ambiguous in a table with decimal commas; write 1500 or 1,50"
         )
     declared = _declared_scale(price)
     exponent = _EXPONENTS[MILLION if declared is None else declared[0]]
     try:
         parsed = parse_amount(_without_exponent(number, exponent), {unit: exponent}, unit=unit)
     except InvalidArgument as cause:
-        raise error(f"is no price: {cause.message.removesuffix('.')}") from cause
+        raise error(f"is not a valid price: {cause.message.removesuffix('.')}") from cause
     if not parsed.steps:
         raise error("is 0; write free if it costs nothing")
     return Draft(meter.label, cell, meter, parsed.steps)
@@ -362,10 +362,12 @@ def _from_toml(text: str) -> _Table:
             )
             continue
         if not isinstance(prices, dict):
-            raise toml_error(text, [model], "is no model; write a [section] for each, or unit")
+            raise toml_error(
+                text, [model], "is not a model; write a [section] for each model, or a unit setting"
+            )
         table.rows.append(_toml_row(text, model, prices))
     if not table.rows:
-        raise SavedTextError("it has no model")
+        raise SavedTextError("it has no models")
     return table
 
 
@@ -406,7 +408,7 @@ def _toml_comments(text: str) -> Iterator[_Label]:
 
 def _toml_number(text: str, place: list[str], value: Any) -> str:  # noqa: ANN401 - out of TOML
     if isinstance(value, bool) or not isinstance(value, int | str):
-        raise toml_error(text, place, "is no price")
+        raise toml_error(text, place, "is not a valid price")
     return str(value).strip()
 
 
@@ -437,7 +439,7 @@ def _from_csv(text: str) -> _Table:
     for line, row in body:
         complain = _complain_csv(line)
         if any(row[len(headings) :]):
-            count = f"has {len(row)} cells, and the headings are {len(headings)}"
+            count = f"has {len(row)} cells, but there are {len(headings)} headings"
             raise complain("", f"{count}; put quotation marks around a cell with {delimiter!r}")
         cells = list(zip(headings, [*row, *[""] * len(headings)], strict=False))
         name = cells[model][1]
@@ -449,15 +451,15 @@ def _from_csv(text: str) -> _Table:
         if not name or not prices:
             raise complain("", f"has no {'price' if name else 'model'}")
         if name.casefold() in _TOTALS:
-            raise complain("", "is a total, and no model; delete it")
+            raise complain("", "is a total, not a model; delete it")
         if name in seen:
-            raise complain("", f"prices {name} again, after line {seen[name]}")
+            raise complain("", f"is a duplicate of {name} on line {seen[name]}")
         seen[name] = line
         table.rows.append(_Row(name, prices, complain, columns, list(_row_labels(cells, complain))))
         numbers = (price_units(cell).rest for cell in prices.values())
         table.has_commas |= any(map(_DECIMAL_COMMA.fullmatch, numbers))
     if not table.rows:
-        raise SavedTextError("it has no model below its headings", head)
+        raise SavedTextError("it has no models below its headings", head)
     return table
 
 
@@ -528,7 +530,7 @@ def _find_head(text: str) -> tuple[str, int, list[Heading]]:
     if without_prices is not None:
         return without_prices
     raise SavedTextError(
-        "it is neither a price book in JSON nor a table with the headings model, input and output"
+        "it is neither a JSON price catalog nor a table with the headings model, input and output"
     )
 
 

@@ -94,19 +94,21 @@ def parse_usage(text: str) -> Usage:
         label, _, digits = (each.strip() for each in part.partition("="))
         if _COUNT.fullmatch(label) and before and not digits:
             raise InvalidArgument(
-                f"A comma in the count of {before}, before {label!r}, separates nothing.",
-                advice="Write counts without separators: input=1200,output=80.",
+                f"Unexpected comma in the count of {before}, before {label!r}.",
+                advice="Write counts without thousands separators: input=1200,output=80.",
             )
         if label not in BY_LABEL:
             near = did_you_mean(label, BY_LABEL) or "."
             raise InvalidArgument(
-                f"{label!r} is not a meter{near}", advice="`tallystick prices meters` lists them."
+                f"Unknown meter {label!r}{near}",
+                advice="Run `tallystick prices meters` to list the meters.",
             )
         if _COUNT.fullmatch(digits) is None or int(digits) > MAX_U64:
             raise InvalidArgument(
-                f"{part.strip()!r} has no whole count.", advice="Write input=1200,output=80."
+                f"Invalid count in {part.strip()!r}.",
+                advice="Expected whole numbers, as in input=1200,output=80.",
             )
         if BY_LABEL[label] in counts:
-            raise InvalidArgument(f"{label} is given twice.")
+            raise InvalidArgument(f"Meter {label} is given twice.")
         counts[BY_LABEL[label]] = int(digits)
     return Usage(counts)

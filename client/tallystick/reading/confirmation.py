@@ -248,7 +248,7 @@ class Confirmer:
                 return info
             heard.append(said)
         if first.presence is Presence.FOUND:
-            raise ConnectionFailed("No second node confirms the outcome of the envelope.")
+            raise ConnectionFailed("No second node confirmed the envelope's outcome.")
         return EnvelopeInfo(Presence.NOT_YET)
 
     async def _first(
@@ -270,10 +270,10 @@ class Confirmer:
             Code.TOO_LATE,
             stored.envelope_id,
             message=(
-                "The envelope has expired by the ledger's time, which is ahead of this machine's "
-                f"clock: {moment:%Y-%m-%d %H:%M:%S} UTC."
+                "The envelope expired because ledger time is ahead of this machine's "
+                f"clock. Ledger time is {moment:%Y-%m-%d %H:%M:%S} UTC."
             ),
-            advice="Call again: the SDK goes by the ledger's time from now on.",
+            advice="Retry the call. The SDK will use ledger time from now on.",
         )
         error.retryable = True
         return error

@@ -76,11 +76,16 @@ class HistoryFilter:
             InvalidArgument: A field is invalid, or no record could match.
         """
         if self.counterparty is not None and len(self.counterparty) != ID_BYTES:
-            raise InvalidArgument("A counterparty's id has 16 bytes.")
+            raise InvalidArgument("counterparty must be a 16-byte ID.")
         if self.code is not None and (self.code == Code.OK or self.outcome is Outcome.EXECUTED):
-            raise InvalidArgument("An executed record has no code.", advice="Ask for the outcome.")
+            raise InvalidArgument(
+                "The code filter applies only to rejected records.",
+                advice="Filter by outcome instead.",
+            )
         if not (0 <= self.since_ns < 2**64 and 0 <= self.until_ns < 2**64):
-            raise InvalidArgument("Times are nanoseconds since 1970.")
+            raise InvalidArgument(
+                "since_ns and until_ns must be Unix nanoseconds from 0 to 2**64 - 1."
+            )
         return ledger_pb2.HistoryFilter(
             kinds=self.kinds,
             outcome="OUTCOME_UNSPECIFIED" if self.outcome is Outcome.ANY else self.outcome.name,
@@ -195,7 +200,7 @@ def decode_records(
     try:
         return tuple(_records(answer.records, answer.effects, answer.conts, with_conts))
     except (LedgerError, ValueError, struct.error) as error:
-        raise ProtocolError(f"A node's answer about a history is unusable: {error}.") from error
+        raise ProtocolError(f"Invalid history response from a node: {error}.") from error
 
 
 def _records(
@@ -258,5 +263,5 @@ def _conts_of(head: bytes, conts: bytes, start: int) -> bytes:
         return b""
     own = conts[start : start + count * RECORD_BYTES]
     if len(own) != count * RECORD_BYTES or cont.cont_hash(own) != head[_CONT_HASH]:
-        raise ValueError("CONTs are missing or not those of their record")
+        raise ValueError("CONTs are missing or do not match their record")
     return own

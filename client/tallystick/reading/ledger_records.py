@@ -45,7 +45,7 @@ def records_of(content: bytes, row: bytes) -> tuple[SequenceNumber, list[History
         rows = AppliedRows.decode(row) if row else None
         return block.header.next_sequence, list(_records(block, rows))
     except (LedgerError, ValueError, IndexError) as error:
-        raise ProtocolError(f"A node's answer about the log is unusable: {error}.") from error
+        raise ProtocolError(f"Invalid log response from a node: {error}.") from error
 
 
 def parts_of(

@@ -128,8 +128,8 @@ class ListedCard:
         found = [each for each in self.models if text in (self.text(each), each.hex())]
         if len(found) != 1:
             raise InvalidArgument(
-                f"The card has {len(found) or 'no'} models called {text!r}.",
-                advice="`tallystick card show` lists them with their ids.",
+                f"The card has {len(found) or 'no'} models named {text!r}.",
+                advice="Run `tallystick card show` to list the models and their IDs.",
             )
         return found[0]
 
@@ -359,19 +359,21 @@ class Listing:
         if not self.offers and self.unknown:
             raise InvalidArgument(
                 f"No provider has registered the name {self.unknown[0]!r}.",
-                advice="Ask by principal, or by a name of `client.names(NameKind.PROVIDER)`. Names "
-                "of an address book are for commands.",
+                advice="Pass a principal, or a name from `client.names(NameKind.PROVIDER)`. "
+                "Address book names work only in CLI commands.",
             )
         if not priced:
             reasons = list(dict.fromkeys(offer.why for offer in self.offers if offer.why))
             because = f" ({'; '.join(reasons[:3])})" if reasons else ""
             raise InvalidArgument(
-                f"No offer has a price for that{because}.",
-                advice="Ask for another usage, model, tier or time; `tallystick market` shows all.",
+                f"No offer has a price for this usage{because}.",
+                advice="Try a different usage, model, tier or time. `tallystick market` lists "
+                "all offers.",
             )
         if len({offer.card.row.unit for offer in priced}) > 1:
             raise InvalidArgument(
-                "The offers are in more than one unit.", advice="Ask for those of one unit."
+                "The offers are in more than one unit.",
+                advice="Compare only offers in the same unit.",
             )
         return priced[0]
 

@@ -40,7 +40,7 @@ from tallystick_ledger.proofs.receipts import SignedReceipt
 from tallystick_proto.v1 import ledger_pb2
 
 _NO_GENESIS: Final = (
-    "The client knows the ledger's id, not its genesis, which names the nodes' keys."
+    "The client has only the ledger ID, but needs the genesis, which lists the nodes' keys."
 )
 
 
@@ -102,7 +102,7 @@ class MembershipTracker:
         if self._known is None:
             raise ConfigurationError(
                 _NO_GENESIS,
-                advice="Pass the genesis to the client, or name its file in the profile.",
+                advice="Pass the genesis to the client, or set its path in the profile.",
             )
         return self._known
 
@@ -117,7 +117,7 @@ class MembershipTracker:
         is_due = self._path is not None and now_s - self._looked_s >= limits.MEMBERS_EVERY_S
         if self._known is not None and (is_due or self._pool.has_news):
             self._looked_s, self._pool.has_news = now_s, False
-            finisher.start(self.refresh(), "Asking who the nodes are")
+            finisher.start(self.refresh(), "Refreshing the membership")
 
     async def refresh(self) -> History:
         """Fetches membership changes from the nodes and returns the updated history.

@@ -91,7 +91,7 @@ def decode_netting(answer: ledger_pb2.GetNettingResponse) -> NettingState | None
             SequenceNumber(answer.next_sequence),
         )
     except (LedgerError, ValueError) as error:
-        raise ProtocolError(f"A node's answer about netting is unusable: {error}") from error
+        raise ProtocolError(f"Invalid netting response from a node: {error}") from error
 
 
 def _rows(row_type: type[_Row], data: bytes) -> tuple[_Row, ...]:
@@ -105,7 +105,7 @@ def _position(data: bytes) -> Position:
 
 def _parts(data: bytes, size: int) -> Iterator[bytes]:
     if len(data) % size:
-        raise ValueError(f"{len(data)} bytes are no multiple of {size}")
+        raise ValueError(f"length {len(data)} is not a multiple of {size}")
     return (data[start : start + size] for start in range(0, len(data), size))
 
 

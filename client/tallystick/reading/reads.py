@@ -272,7 +272,7 @@ class Reader:
                     if records := decode_records(answer, with_conts=request.with_conts):
                         yield records
                     request.from_sequence = answer.next_sequence
-                failure: TallystickError = ConnectionFailed(f"{node.address} fell silent.")
+                failure: TallystickError = ConnectionFailed(f"{node.address} stopped responding.")
             except NotConnected as error:
                 failure = connection_error(str(error), error.advice)
             except grpc.aio.AioRpcError as error:
@@ -492,12 +492,14 @@ def decode_rows(row_type: type[_Row], rows: bytes, count: int) -> list[_Row | No
     """
     size = row_type.LAYOUT.size
     if len(rows) != count * size:
-        raise ProtocolError(f"A node answered {len(rows)} bytes for {count} rows of {size}.")
+        raise ProtocolError(
+            f"A node returned {len(rows)} bytes. Expected {count} rows of {size} bytes each."
+        )
     parts = (rows[start : start + size] for start in range(0, len(rows), size))
     try:
         return [row_type.decode(part) if any(part) else None for part in parts]
     except LedgerError as error:
-        raise ProtocolError(f"A node's row is unusable: {error}") from error
+        raise ProtocolError(f"A node returned an invalid row: {error}") from error
 
 
 def all_rows(row_type: type[_Row], rows: bytes) -> list[_Row]:
@@ -519,7 +521,7 @@ def decode_envelope(answer: ledger_pb2.GetEnvelopeResponse) -> EnvelopeInfo:
     try:
         return _decode_envelope(answer)
     except (LedgerError, InvalidArgument, ValueError) as error:
-        raise ProtocolError(f"A node's answer about an envelope is unusable: {error}") from error
+        raise ProtocolError(f"Invalid envelope response from a node: {error}") from error
 
 
 def meaning(info: EnvelopeInfo, stored: Sendable) -> Receipt | TallystickError:
@@ -560,6 +562,6 @@ def envelope_request(
     if isinstance(by, int):
         return ledger_pb2.GetEnvelopeRequest(sequence=by)
     if principal is None:
-        raise InvalidArgument("An envelope id is looked up together with its signer's principal.")
+        raise InvalidArgument("Looking up an envelope by ID requires its signer's principal.")
     key = ledger_pb2.EnvelopeKey(envelope_id=by, principal=principal)
     return ledger_pb2.GetEnvelopeRequest(key=key)

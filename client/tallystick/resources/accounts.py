@@ -56,7 +56,7 @@ class Accounts(Resource):
         """Opens 1 to 8,190 accounts atomically. See `open` for details."""
         unit = self._ids.unit(unit)
         if not 1 <= count <= MAX_RECORDS:
-            raise InvalidArgument(f"{count} accounts do not fit into one envelope.")
+            raise InvalidArgument(f"Invalid account count: {count}. Expected 1 to 8,190.")
         record = build(Account, AccountOperation.OPEN, unit)
         ids, receipt = await self._connection.make(
             lambda draft: [AccountId(draft.add_creating(record)) for _ in range(count)],
@@ -228,7 +228,7 @@ class Accounts(Resource):
         row = await self.get(account, signer=signer, deadline_s=deadline_s)
         if row is None:
             raise LookupError(
-                f"there is no account {account.hex()} that this key may see; "
-                "name its owner with signer=..."
+                f"account {account.hex()} not found, or not visible to this key; pass its owner "
+                "as signer=..."
             )
         return row.available

@@ -56,11 +56,11 @@ class Trail(Resource):
             InvalidArgument: An argument is out of range.
         """
         if not 1 <= page_size <= limits.MAX_PAGE_READS:
-            raise InvalidArgument(f"A page has 1 to {limits.MAX_PAGE_READS} reads.")
+            raise InvalidArgument(f"page_size must be from 1 to {limits.MAX_PAGE_READS}.")
         if len(about or bytes(ID_BYTES)) != ID_BYTES or len(key or bytes(KEY_BYTES)) != KEY_BYTES:
-            raise InvalidArgument("An id has 16 bytes, a public key has 32.")
+            raise InvalidArgument("`about` must be 16 bytes, and `key` must be 32 bytes.")
         if not all(0 <= each < 2**64 for each in (since_ns, until_ns, behind)):
-            raise InvalidArgument("Times are nanoseconds since 1970; numbers are not negative.")
+            raise InvalidArgument("since_ns, until_ns and behind must be from 0 to 2**64 - 1.")
         request = ledger_pb2.ListReadsRequest(
             about=about or b"",
             key=key or b"",

@@ -292,11 +292,11 @@ class Cards(Resource):
         """
         unit, supersedes = self._ids.unit(unit), self._ids.plain(CardId, supersedes)
         if not lines:
-            raise InvalidArgument("A card has at least one line.")
+            raise InvalidArgument("A rate card must have at least one line.")
         if len(lines) > MAX_CARD_LINES:
             raise InvalidArgument(
-                f"A card has at most {MAX_CARD_LINES:,} lines, not {len(lines):,}.",
-                advice="Publish several cards, each for some of the models.",
+                f"A rate card can have at most {MAX_CARD_LINES:,} lines, not {len(lines):,}.",
+                advice="Split the models across several cards.",
             )
         wanted = build(
             Card,
@@ -364,7 +364,7 @@ class Cards(Resource):
         card = self._ids.plain(CardId, card)
         (row,) = await self.get([card], signer=signer, deadline_s=deadline_s)
         if row is None:
-            raise LookupError(f"there is no card {card.hex()} that this key may see")
+            raise LookupError(f"rate card {card.hex()} not found, or not visible to this key")
         wanted = [(NameKind.MODEL, WITHDRAWN), (NameKind.METER, _ENDING_METER)]
         names = await self._names.ensure(wanted, signer=signer, deadline_s=deadline_s)
         model, meter = (names[each] for each in wanted)

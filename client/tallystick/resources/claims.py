@@ -24,7 +24,7 @@ from tallystick_proto.v1 import ledger_pb2
 class Claims(
     Listing[ClaimRow],
     read=(ClaimRow, GET_CLAIMS, ledger_pb2.GetClaimsRequest),
-    lists="what a principal owes and is owed, with the ended claims that the ledger remembers",
+    lists="the claims that a principal owes or is owed, including recently closed ones",
 ):
     """Lists, pays and waives claims, which are debts from charges beyond a hold."""
 

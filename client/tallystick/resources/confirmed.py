@@ -93,7 +93,7 @@ class Confirmed(Resource):
                 try:
                     found[sequence] = decode(Envelope.parse(envelope).record_with_conts(index))
                 except LedgerError as error:
-                    raise ProtocolError(f"Record {sequence} cannot be read: {error}.") from error
+                    raise ProtocolError(f"Failed to decode record {sequence}: {error}.") from error
         return [found.get(sequence) for sequence in sequences]
 
 
@@ -110,7 +110,7 @@ async def agreed(
     time, backoff = TimeLeft(within_s), Backoff(connection.environment.jitter)
     while (fact := await connection.witnesses.same(method, request, key, read)) is None:
         if time.is_over:
-            raise ConnectionFailed("No two nodes give the same answer.")
+            raise ConnectionFailed("No two nodes returned the same response.")
         # Raises the underlying error if no node responds or the key is rejected.
         await connection.reader.ask(method, request, key, within_s)
         await asyncio.sleep(backoff.next_delay_s())

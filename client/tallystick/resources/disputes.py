@@ -20,7 +20,7 @@ from tallystick_proto.v1 import ledger_pb2
 class Disputes(
     Listing[DisputeRow],
     read=(DisputeRow, GET_DISPUTES, ledger_pb2.GetDisputesRequest),
-    lists="the disputes that a principal opened or must answer: the latest for each record",
+    lists="the disputes that a principal opened or received, only the latest for each payment",
 ):
     """Lists, opens and answers disputes about payments."""
 

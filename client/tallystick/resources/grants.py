@@ -82,7 +82,7 @@ class GrantState:
 class Grants(
     Listing[GrantState],
     read=(GrantState, GET_GRANTS, ledger_pb2.GetGrantsRequest),
-    lists="the grants by and to a principal, with the ended ones that the ledger remembers",
+    lists="the grants that a principal gave or received, including recently ended ones",
 ):
     """Creates, lists and revokes grants, which subsidize another principal's usage."""
 
@@ -261,7 +261,7 @@ def _millionths(ratio: Decimal) -> int:
     parts = ratio * RATIO_UNITS
     if not 0 < parts <= RATIO_UNITS or parts != int(parts):
         raise InvalidArgument(
-            f"{ratio} is no valid ratio.",
-            advice="Use one above 0, at most 1, with at most six decimals.",
+            f"Invalid ratio: {ratio}.",
+            advice="Expected a number above 0 and at most 1, with up to six decimals.",
         )
     return int(parts)

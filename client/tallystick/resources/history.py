@@ -115,7 +115,7 @@ class History(Resource):
         """
         account = self._ids.account(account)
         if not 1 <= page_size <= limits.MAX_PAGE_RECORDS:
-            raise InvalidArgument(f"A page has 1 to {limits.MAX_PAGE_RECORDS} records.")
+            raise InvalidArgument(f"page_size must be from 1 to {limits.MAX_PAGE_RECORDS}.")
         request = ledger_pb2.ListRecordsRequest(
             account=_checked(account),
             filter=(wanted or HistoryFilter()).message(),
@@ -157,7 +157,7 @@ class History(Resource):
         self, from_sequence: int, signer: Signer | SigningKey | None, deadline_s: float | None
     ) -> AsyncGenerator[Sequence[HistoryRecord], None]:
         if from_sequence < 1:
-            raise InvalidArgument("Records count from 1.")
+            raise InvalidArgument("from_sequence must be at least 1.")
         rows, principals = Rows(self._connection), dict[PublicKey, PrincipalId | None]()
         next_sequence, ledger_id = from_sequence, self._connection.ledger_id
         while True:

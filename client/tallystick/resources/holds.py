@@ -170,7 +170,9 @@ class Holds(Resource):
             terms = mandated(terms, mandate)
             payee = payee or signer or self._connection.signers.default
         if destination is not None and sizing is not None:
-            raise InvalidArgument("A hold with a destination cannot grow, so it takes no sizing.")
+            raise InvalidArgument(
+                "sizing cannot be used with a destination, because a cross-ledger hold cannot grow."
+            )
         payer_account = self._ids.account(payer_account)
         payee_account = self._ids.account(payee_account)
         life_s = expires_in_s if expires_at_ns is None else None
@@ -284,7 +286,7 @@ class Holds(Resource):
     ) -> "Hold":
         row, terms = await self._catalogue.hold_with_terms(hold, payee, deadline_s)
         if not row.is_open:
-            raise InvalidArgument(f"The hold {hold.hex()} has ended.")
+            raise InvalidArgument(f"Hold {hold.hex()} is already closed.")
         record = build(
             Reserve, row.payer_account, row.payee_account, row.maximum, row.expires_at_ns
         )
@@ -448,11 +450,15 @@ class Holds(Resource):
     ) -> Priced:
         ((row, terms),) = await self._catalogue.holds_with_terms([hold], signer, deadline_s)
         if row is None or terms is None:
-            raise LookupError(f"there is no hold {hold.hex()} with a price that this key may see")
+            raise LookupError(
+                f"hold {hold.hex()} not found, not priced, or not visible to this key"
+            )
         signed = None
         if row.mode is not ReserveMode.CARD:
             if quote is None or CardId(quote.id) != terms.card:
-                raise LookupError(f"the hold {hold.hex()} is not priced by a card, but by a quote")
+                raise LookupError(
+                    f"hold {hold.hex()} is priced by a quote; pass that quote as quote=..."
+                )
             signed = quote.signed
         card = await self._catalogue.card_of(
             terms.card, terms.model, signer, deadline_s, quote=signed
@@ -530,7 +536,7 @@ class Holds(Resource):
         account = self._ids.account(account)
         row = await Accounts(self._connection).get(account, signer=signer, deadline_s=deadline_s)
         if row is None:
-            raise LookupError(f"there is no account {account.hex()} that this key may see")
+            raise LookupError(f"account {account.hex()} not found, or not visible to this key")
         since_ns = 0
         if self._connection.genesis is not None:
             longest_ns = self._connection.genesis.hold_max_lifetime_ns + _CLOCK_MARGIN_NS

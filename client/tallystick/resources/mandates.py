@@ -23,7 +23,7 @@ _ANY_CARD = CardId(NO_ID)
 class Mandates(
     Listing[MandateRow],
     read=(MandateRow, GET_MANDATES, ledger_pb2.GetMandatesRequest),
-    lists="the mandates by and to a principal, with the ended ones that the ledger remembers",
+    lists="the mandates that a principal gave or received, including recently ended ones",
 ):
     """Creates, lists and ends mandates, which let a payee charge a payer's account."""
 

@@ -199,10 +199,10 @@ def _decode_names(data: bytes) -> Iterator[RegisteredName]:
             end = at + _NAME.size + length
             text = data[at + _NAME.size : end]
             if len(text) != length:
-                raise ValueError("the last text is cut off")
+                raise ValueError("the last name is truncated")
             yield RegisteredName(
                 NameId(name), PrincipalId(owner), NameKind(kind), text.decode("utf-8")
             )
             at = end
     except (struct.error, ValueError, LedgerError) as error:
-        raise ProtocolError(f"A node's names are unusable: {error}.") from error
+        raise ProtocolError(f"Invalid names response from a node: {error}.") from error

@@ -156,7 +156,9 @@ class Netting(Resource):
         state = expected or await self._require(unit, signer, deadline_s)
         waiting = state.waiting
         if waiting is None:
-            raise InvalidArgument("No window waits for settlement.", advice="Close one first.")
+            raise InvalidArgument(
+                "No window is awaiting settlement.", advice="Close a window first."
+            )
         content = positions_hash(self._connection.ledger_id, unit, waiting.window, state.closed)
         record = build(Settle, unit, waiting.window, content)
         return await self._connection.send(record, signer, deadline_s)
@@ -233,5 +235,5 @@ class Netting(Resource):
     ) -> NettingState:
         state = await self.get(unit, signer=signer, deadline_s=deadline_s)
         if state is None:
-            raise InvalidArgument(f"There is no deferred unit {unit.hex()}.")
+            raise InvalidArgument(f"Deferred unit {unit.hex()} not found.")
         return state

@@ -134,9 +134,11 @@ class Payments(Resource):
         debits, credits_ = self._joined(debit_accounts), self._joined(credit_accounts)
         count = len(amounts)
         if len(debits) != count * ID_BYTES or len(credits_) != count * ID_BYTES:
-            raise InvalidArgument("There must be as many debits as credits and amounts.")
+            raise InvalidArgument(
+                "debit_accounts, credit_accounts and amounts must have the same length."
+            )
         if atomic and count > MAX_RECORDS:
-            raise InvalidArgument(f"One ATOMIC envelope holds {MAX_RECORDS} transfers.")
+            raise InvalidArgument(f"An atomic batch can contain at most {MAX_RECORDS} transfers.")
 
         def fill(draft: Draft, part: slice) -> None:
             ids = slice(part.start * ID_BYTES, part.stop * ID_BYTES)

@@ -132,8 +132,8 @@ class PriceLists(Resource):
         parts = parts_of(cards[0], chosen, LINES_PER_ENVELOPE)
         if old != NO_CARD and len(parts) > 1:
             raise InvalidArgument(
-                f"These prices make {len(parts)} cards, but only one card can supersede another.",
-                advice="Choose fewer models, or supersede no card.",
+                f"These prices need {len(parts)} cards, but only one card can supersede another.",
+                advice="Select fewer models, or do not supersede a card.",
             )
         publisher = _Publisher(
             self._connection,
@@ -219,9 +219,9 @@ class _Publisher:
         if there is not None:
             if self.supersedes not in {NO_CARD, there.supersedes}:
                 raise InvalidArgument(
-                    f"The card {there.card.hex()} has just these prices already, and did not end "
-                    f"{self.supersedes.hex()}.",
-                    advice=f"End that one: tallystick card end {self.supersedes.hex()}",
+                    f"Card {there.card.hex()} already has these exact prices, but does not "
+                    f"supersede {self.supersedes.hex()}.",
+                    advice=f"Withdraw the old card: tallystick card end {self.supersedes.hex()}",
                 )
             from_ns = there.effective_from_ns
             return PublishedCard(there.card, models, count, from_ns, False, there.supersedes)
@@ -310,15 +310,15 @@ def models_of(card: Card, wanted: Sequence[str] | None) -> tuple[list[str], list
         missing = [each for each in wanted if each not in card.models]
         if missing:
             raise InvalidArgument(
-                f"The book has no prices of {card.provider} for {', '.join(missing)}.",
-                advice="Use the names in the book: `tallystick prices models`.",
+                f"The price catalog has no {card.provider} prices for {', '.join(missing)}.",
+                advice="Use the catalog's model names: see `tallystick prices models`.",
             )
         return sorted(set(wanted)), []
     with_least = {line.model for line in card.lines if line.at_least} - {ANY}
-    left_out = [f"{each}, which bills a least quantity for each request" for each in with_least]
+    left_out = [f"{each}, which bills a minimum quantity per request" for each in with_least]
     for_any = sum(line.model == ANY for line in card.lines)
     if for_any:
-        left_out.append(f"{for_any} lines for any model, which no ledger's card has")
+        left_out.append(f"{for_any} wildcard-model lines, which rate cards do not support")
     return sorted(card.models - with_least), sorted(left_out)
 
 
@@ -341,7 +341,7 @@ def _in_unit(card: Card, unit: str, exponent: int, rate: str) -> Card:
         return at_rate(card, unit, rate, exponent)
     if unit != card.unit:
         raise InvalidArgument(
-            f"The book's prices are in {card.unit}, not in {unit}.",
-            advice=f"Give a rate: how much {unit} one {card.unit} is, such as 0.92.",
+            f"The catalog's prices are in {card.unit}, not in {unit}.",
+            advice=f"Pass an exchange rate in {unit} per {card.unit}, such as 0.92.",
         )
     return card

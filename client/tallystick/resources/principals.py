@@ -78,8 +78,8 @@ class Customer:
         noted = home.read()
         if _ACCOUNT not in noted or {_REGISTER, _OPEN} & noted.keys():
             raise ConfigurationError(
-                f"{home.path} has no customer who is signed up.",
-                advice="Check the path. `client.principals.onboard` signs customers up.",
+                f"No onboarded customer found in {home.path}.",
+                advice="Check the path, or call `client.principals.onboard` first.",
             )
         spender = read_key_file(home.path / SPEND_FILE).signer(
             PrincipalId(bytes.fromhex(noted[_PRINCIPAL]))
@@ -286,7 +286,7 @@ class _Home:
         if not is_noted or any(
             len(content[name]) != 2 * ID_BYTES for name in (_PRINCIPAL, _ACCOUNT) if name in content
         ):
-            raise ConfigurationError(f"{self._file} does not describe a customer.")
+            raise ConfigurationError(f"{self._file} is not a valid customer file.")
         return {str(name): value for name, value in content.items()}
 
     def _write(self, noted: dict[str, str]) -> None:

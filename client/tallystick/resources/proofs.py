@@ -85,7 +85,9 @@ class Proofs(Resource):
         account = self._ids.account(account)
         self._known_genesis()
         if len(account) != ID_BYTES or not 0 < sequence < 1 << 64:
-            raise InvalidArgument("A record is named by an account's 16 bytes and its number.")
+            raise InvalidArgument(
+                "Expected a 16-byte account ID and a sequence number from 1 to 2**64 - 1."
+            )
         request = ledger_pb2.GetReceiptRequest(account=account, sequence=sequence)
         answer = await self._connection.ask(GET_RECEIPT, request, signer, deadline_s)
         if not answer.receipt:
@@ -95,9 +97,11 @@ class Proofs(Resource):
             history = await self._connection.members.refresh()
             history.verify(receipt)
         except (ProofError, UnicodeDecodeError) as error:
-            raise ProtocolError(f"A node's receipt proves nothing: {error}.") from error
+            raise ProtocolError(f"A node's receipt failed verification: {error}.") from error
         if receipt.sequence != sequence:
-            raise ProtocolError(f"A node answered with the receipt of record {receipt.sequence}.")
+            raise ProtocolError(
+                f"A node returned the receipt of a different record, {receipt.sequence}."
+            )
         within_s = self._connection.within_s(deadline_s)
         note = await self._cosigned(receipt.checkpoint, history, quorum, within_s)
         return receipt.with_checkpoint(note)
@@ -167,7 +171,8 @@ class Proofs(Resource):
                         return notes
         most = max(shown.values(), default=0)
         raise ConnectionFailed(
-            f"{most} nodes agree whether the ledger was restored, {quorum} are required."
+            f"Only {most} nodes agree on whether the ledger was restored, but {quorum} are "
+            "required."
         )
 
     async def members(self, *, deadline_s: float | None = None) -> MembersFile:
@@ -297,13 +302,16 @@ class Proofs(Resource):
         note, tree = _read(answer, self._connection.members.history)
         if tree.size == old.size and tree.root != old.root:
             raise LedgerForked(since.encode(), note.encode())
-        raise ProtocolError("A node's proof that the log extends the earlier checkpoint is wrong.")
+        raise ProtocolError(
+            "A node returned an invalid consistency proof for the earlier checkpoint."
+        )
 
     def _known_genesis(self) -> Genesis:
         if self._connection.genesis is None:
             raise ConfigurationError(
-                "The client knows the ledger's id, not its genesis, which names the nodes' keys.",
-                advice="Pass the genesis to the client, or name its file in the profile.",
+                "The client has only the ledger ID, but needs the genesis, which lists the "
+                "nodes' keys.",
+                advice="Pass the genesis to the client, or set its path in the profile.",
             )
         return self._connection.genesis
 
@@ -333,7 +341,7 @@ class Proofs(Resource):
                         cause = f" {error.details}"
                         continue
                     if tree.size != size:
-                        cause = " A node signed another size than requested."
+                        cause = " A node signed a different tree size than requested."
                     elif other.text != note.text:
                         raise LedgerForked(note.encode(), other.encode())
                     else:
@@ -345,9 +353,9 @@ class Proofs(Resource):
             await asyncio.gather(*waiting, return_exceptions=True)
         if len(cosigners) < needed:
             raise ConnectionFailed(
-                f"{len(cosigners)} of {endorsement.node_count} nodes signed the log, {needed} "
+                f"{len(cosigners)} of {endorsement.node_count} nodes signed the log, but {needed} "
                 f"are required.{cause}",
-                advice="Try again when more nodes answer, or require fewer signatures.",
+                advice="Try again when more nodes are reachable, or require fewer signatures.",
             )
         return note
 
@@ -363,7 +371,7 @@ def _read(answer: ledger_pb2.GetCheckpointResponse, history: History) -> tuple[N
         tree = history.check(note).checkpoint
         return history.without_strangers(note), tree
     except (ProofError, UnicodeDecodeError) as error:
-        raise ProtocolError(f"A node's checkpoint proves nothing: {error}.") from error
+        raise ProtocolError(f"A node's checkpoint failed verification: {error}.") from error
 
 
 def _decisions(
@@ -378,14 +386,14 @@ def _decisions(
         notes = restore.parse_all(answer.restorations.decode())
         return notes, restore.check_all(notes, genesis)
     except (ProofError, UnicodeDecodeError) as error:
-        raise ProtocolError(f"A node shows a restoration that is none: {error}.") from error
+        raise ProtocolError(f"A node returned an invalid restore decision: {error}.") from error
 
 
 def _seen(note: Note, history: History) -> Checkpoint:
     try:
         return history.check(note).checkpoint
     except ProofError as error:
-        raise InvalidArgument(f"The earlier checkpoint proves nothing: {error}.") from error
+        raise InvalidArgument(f"The earlier checkpoint failed verification: {error}.") from error
 
 
 def _extends(new: Checkpoint, old: Checkpoint, proof: bytes) -> bool:

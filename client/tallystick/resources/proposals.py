@@ -130,18 +130,18 @@ class Orders(Resource):
         found = waiting.get(wanted)
         if found is None:
             raise InvalidArgument(
-                f"There is no open order {wanted}: it was completed or expired, or never existed.",
-                advice="`tallystick proposal list` lists the open ones.",
+                f"No pending proposal {wanted}: it was completed, has expired, or never existed.",
+                advice="Run `tallystick proposal list` to see the pending proposals.",
             )
         if not fingerprint and wanted not in self._shown:
             raise InvalidArgument(
-                f"This client has not listed order {wanted} yet.",
-                advice="List the orders first, and sign the one that you have checked.",
+                f"This client has not listed proposal {wanted} yet.",
+                advice="List the proposals first, then sign the one that you have reviewed.",
             )
         if found.fingerprint != (fingerprint or _fingerprint(self._shown[wanted])):
             raise ProtocolError(
-                f"Order {wanted} is not the record that you wanted to sign.",
-                advice=f"Find out why before you sign it. Nodes show {found.name}.",
+                f"Proposal {wanted} does not match the record that you intended to sign.",
+                advice=f"Investigate before signing. The nodes report {found.name}.",
             )
         record = found.encoded
         _, receipt = await self._connection.make(
@@ -156,8 +156,8 @@ class Orders(Resource):
         genesis = self._connection.genesis
         if genesis is None:
             raise ConfigurationError(
-                "The client has no genesis, which says how many operators have to sign.",
-                advice="Name the genesis file instead of the ledger's id.",
+                "The client was not given the genesis, which sets the operator quorum.",
+                advice="Configure the genesis file instead of the ledger ID.",
             )
         answers = await self._answers(signer, deadline_s)
         shown = Counter(_entry(each) for answer in answers for each in answer.orders)
@@ -220,7 +220,7 @@ def _parts(order: Order | int | str) -> tuple[int, str]:
     parts = _NAME.fullmatch(str(order).strip().lower())
     if parts is None:
         raise InvalidArgument(
-            f"{order!r} is no order.",
-            advice="Write its number, or NUMBER-FINGERPRINT from `tallystick proposal list`.",
+            f"Invalid proposal: {order!r}.",
+            advice="Use its number, or NUMBER-FINGERPRINT from `tallystick proposal list`.",
         )
     return int(parts[1]), parts[2] or ""

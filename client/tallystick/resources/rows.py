@@ -125,7 +125,7 @@ def pages_of_keys(kind: type[Row], keys: Sequence[bytes | int]) -> list[bytes]:
     size, most = kind.key_size(), limits.MAX_PAGE_RECORDS
     raw = [each.to_bytes(size, "little") if isinstance(each, int) else each for each in keys]
     if any(len(each) != size for each in raw):
-        raise InvalidArgument(f"The key of a {kind.__name__} has {size} bytes.")
+        raise InvalidArgument(f"The key of a {kind.__name__} must be {size} bytes.")
     return [b"".join(raw[start : start + most]) for start in range(0, len(raw), most)]
 
 
@@ -134,4 +134,4 @@ def decode_rows(kind: type[_Row], answer: ledger_pb2.GetRowsResponse) -> list[_R
     try:
         return [kind.decode(row) if any(row) else None for row in kind.split(answer.rows)]
     except LedgerError as error:
-        raise ProtocolError(f"A node's row is unusable: {error}") from error
+        raise ProtocolError(f"A node returned an invalid row: {error}") from error

@@ -40,7 +40,8 @@ _ANSWER_WITHIN_S: Final = 5.0
 _FOLLOW_WITHIN_S: Final = 30.0
 _ASK_EVERY_S: Final = 0.2
 _START_OR_NAME: Final = (
-    "Start that node, then try again. If it is lost for good, all operators can say so with --lost."
+    "Start that node, then try again. If it is permanently lost, all operators can declare that "
+    "with --lost."
 )
 _DAY_NS: Final = 86_400 * 1_000_000_000
 
@@ -127,8 +128,8 @@ class Rules(Resource):
         """
         if version > rules.NEWEST:
             raise InvalidArgument(
-                f"This release does not know version {version} of the rules.",
-                advice="Install the release that has it.",
+                f"This release does not support rules version {version}.",
+                advice="Install a release that does.",
             )
         is_by_genesis = version < rules.THIRD
         key = self._operator(signer) if is_by_genesis else self._connection.signers.get(signer).key
@@ -151,9 +152,9 @@ class Rules(Resource):
         lost, membership = set(raft_ids), self._membership()
         if not lost <= membership.members.keys() or not membership.can_lose(lost):
             raise InvalidArgument(
-                f"Nodes {_listed(lost)} cannot be left out: the ledger has "
-                f"{_listed(membership.members)}, and a majority has to be left.",
-                advice="Name the Raft ids of lost nodes, as `tallystick status` shows them.",
+                f"Nodes {_listed(lost)} cannot be left out: the ledger's members are "
+                f"{_listed(membership.members)}, and a majority must remain.",
+                advice="Pass the Raft IDs of the lost nodes, as shown by `tallystick status`.",
             )
         return Approval.sign_loss(self._operator(signer), self._connection.ledger_id, version, lost)
 
@@ -161,8 +162,8 @@ class Rules(Resource):
         key = self._connection.signers.get(signer).key
         if key.public_key not in self._genesis().operators:
             raise InvalidArgument(
-                "Only the operators that the genesis names can approve new rules.",
-                advice="Sign with the key of one of them.",
+                "Only operators listed in the genesis can approve new rules.",
+                advice="Sign with a genesis operator's key.",
             )
         return key
 
@@ -202,9 +203,9 @@ class Rules(Resource):
         joined = () if version < rules.THIRD else (each.key for each in approvals)
         if not record.is_approved(genesis.ledger_id, (*genesis.operators, *joined), quorum):
             raise InvalidArgument(
-                f"These are not approvals of version {version} for this ledger by {quorum} of its "
-                "operators.",
-                advice="Let them approve it again.",
+                f"Upgrading this ledger to version {version} requires valid approvals from "
+                f"{quorum} of its operators.",
+                advice="Ask the operators to approve it again.",
             )
         state = await self()
         if state.version < version:
@@ -255,15 +256,15 @@ class Rules(Resource):
         """
         window_ns = days * _DAY_NS
         if not 1 <= days <= MAX_REFERENCE_WINDOW_NS // _DAY_NS:
-            raise InvalidArgument("References are remembered for 1 to 400 days.")
+            raise InvalidArgument("The retention period for references must be from 1 to 400 days.")
         record = build(ReferenceWindow, window_ns, reference_cap(window_ns) if cap is None else cap)
         return await self._connection.send(record, signer, deadline_s)
 
     def _genesis(self) -> Genesis:
         if self._connection.genesis is None:
             raise ConfigurationError(
-                "The client has no genesis, which names the operators.",
-                advice="Name the genesis file instead of the ledger's id.",
+                "The client was not given the genesis, which lists the operators.",
+                advice="Configure the genesis file instead of the ledger ID.",
             )
         return self._connection.genesis
 
@@ -288,7 +289,7 @@ class Rules(Resource):
         except RecordRefused as error:
             if error.refusal == Code.UNKNOWN_KIND:
                 raise ProtocolError(
-                    f"The leading node does not know version {record.version} of the rules.",
+                    f"The leader does not support rules version {record.version}.",
                     advice="Install the newer release on all nodes first.",
                 ) from error
             if error.refusal != Code.RULES_STATE:
@@ -296,9 +297,9 @@ class Rules(Resource):
             state = await self()
             if all(each.rules_version < record.version for each in state.nodes):
                 raise InvalidArgument(
-                    f"Too few operators have approved version {record.version} whose keys are not "
-                    "revoked, or too few that the genesis names.",
-                    advice="Add approvals of others to those that there are, then try again.",
+                    f"Version {record.version} has too few approvals from operators with "
+                    "unrevoked keys, or too few from genesis operators.",
+                    advice="Add approvals from more operators, then try again.",
                 ) from error
             # Otherwise another operator has just completed the upgrade.
 
@@ -335,26 +336,27 @@ def _problems(
     for node in state.nodes:
         if node.raft_id in lost:
             yield InvalidArgument(
-                f"Node {node.raft_id} ({node.address}) answers, so it is not lost.",
+                f"Node {node.raft_id} ({node.address}) is responding, so it is not lost.",
                 advice="Install the newer release on it instead of leaving it out.",
             )
     silent = {} if lost and _are_all_there(state, membership, lost) else state.silent
     for address, error in silent.items():
         yield ConnectionFailed(
-            f"All nodes have to know the new rules, and {address} does not say: {error.details}",
+            f"All nodes must support the new rules, but {address} could not be checked: "
+            f"{error.details}",
             advice=_START_OR_NAME,
         )
     for node in state.nodes:
         if node.newest_rules_version < version:
             yield ProtocolError(
                 f"Node {node.raft_id} ({node.address}) runs Tallystick {node.version}, which does "
-                f"not know version {version} of the rules.",
-                advice="Install the release of this program on that node, then try again.",
+                f"not support rules version {version}.",
+                advice="Install this release on that node, then try again.",
             )
     unknown = membership.members.keys() - {each.raft_id for each in state.nodes} - set(lost)
     for peer in (peer for node in state.nodes if node.role == "leader" for peer in node.peers):
         if peer.raft_id in unknown and not peer.connected:
             yield ConnectionFailed(
-                f"All nodes have to know the new rules, and node {peer.raft_id} does not run.",
+                f"All nodes must support the new rules, but node {peer.raft_id} is unreachable.",
                 advice=_START_OR_NAME,
             )

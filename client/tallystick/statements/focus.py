@@ -145,7 +145,7 @@ def focus_row(
     """
     if of.unit not in CURRENCIES:
         raise InvalidArgument(
-            f"FOCUS bills in national currencies; the unit {of.unit} is none of them.",
+            f"FOCUS supports only national currencies, and {of.unit} is not an ISO 4217 code.",
             advice="Export it as csv, parquet or invoice.",
         )
     account_name, principal_name, model_name = names

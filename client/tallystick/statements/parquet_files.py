@@ -118,8 +118,8 @@ class _Partitions:
         known = file.read_text(encoding="utf-8").strip() if file.exists() else "UTC"
         if has_some and known != str(self._zone):
             raise InvalidArgument(
-                f"{self._root} has days of {known}, not of {self._zone}.",
-                advice=f"Add --zone {known}, or name another directory.",
+                f"{self._root} is partitioned by days in {known}, not in {self._zone}.",
+                advice=f"Add --zone {known}, or choose another directory.",
             )
         if self._zone is not UTC:
             file.write_text(f"{self._zone}\n", encoding="utf-8")
@@ -136,8 +136,8 @@ class _Partitions:
             path = self._directory.joinpath(*place)
             if path.exists() and not self._overwrite:
                 raise InvalidArgument(
-                    f"{path} is there already.",
-                    advice="Add --overwrite: it keeps what the file has from outside the period.",
+                    f"{path} already exists.",
+                    advice="Add --overwrite. The file's rows from outside the period are kept.",
                 )
             count += self._write_file(path, map(row_of_entry, of_day))
         return count
@@ -194,7 +194,8 @@ def _rows_in(path: Path) -> Iterator[Row]:
 def _checked(of: Exported, posting: Posting) -> Row:
     if posting.amount > MAX_DECIMAL:
         raise InvalidArgument(
-            f"The amount at record {posting.sequence} has 39 digits: Parquet's decimals have 38.",
+            f"The amount in record {posting.sequence} has 39 digits, but Parquet decimals allow "
+            "only 38.",
             advice="Export it as CSV.",
         )
     return row_of(of, posting)

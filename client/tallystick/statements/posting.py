@@ -55,7 +55,7 @@ class UnknownMovement(TallystickError):  # noqa: N818 - says what happened
     """A record or effect moves funds in a way that this version does not support."""
 
     code = "UNKNOWN_MOVEMENT"
-    default_advice = "Install a version of tallystick that knows it."
+    default_advice = "Upgrade tallystick to a version that supports it."
 
 
 class Side(StrEnum):
@@ -314,7 +314,7 @@ def _executed(entry: HistoryRecord) -> Record | None:
         return None
     record = entry.record
     if record is None or isinstance(record, Raw):
-        raise UnknownMovement(f"There is no rule for a record of kind {entry.kind:#06x}.")
+        raise UnknownMovement(f"Unsupported record kind: {entry.kind:#06x}.")
     return record
 
 
@@ -327,7 +327,7 @@ def _of_effect(
 ) -> Iterator[_Move]:
     rule = OF_EFFECTS.get(effect.cause)
     if rule is None:
-        raise UnknownMovement(f"There is no rule for an effect of cause {effect.cause.name}.")
+        raise UnknownMovement(f"Unsupported effect cause: {effect.cause.name}.")
     kind = entry.kind if entry.ok else None
     is_own = kind in _NAMES_ORIGIN and entry.data[_ORIGIN] == effect.origin
     is_swept = effect.cause in _SWEEPS and not is_own
@@ -413,7 +413,7 @@ def _of_record(
         return
     rule = OF_RECORDS.get(kind)
     if rule is None:
-        raise UnknownMovement(f"There is no rule for a record of kind {kind.name}.")
+        raise UnknownMovement(f"Unsupported record kind: {kind.name}.")
     if isinstance(record, Extend | TopUp):
         amount = record.additional if isinstance(record, Extend) else record.amount
         origin = bytes(entry.data[_ORIGIN])
@@ -446,7 +446,9 @@ def _sides(record: Record) -> tuple[AccountId, AccountId, int]:
         case Channel():
             return record.payer_account, record.payee_account, record.deposit
         case _:
-            raise UnknownMovement(f"{type(record).__name__} names no two accounts.")
+            raise UnknownMovement(
+                f"{type(record).__name__} does not have a debit and a credit account."
+            )
 
 
 def _id_or_nothing(data: bytes) -> bytes:

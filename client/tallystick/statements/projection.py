@@ -113,7 +113,7 @@ class ProjectionDamaged(TallystickError):  # noqa: N818 - says what happened
     """The projection is inconsistent with itself or with the ledger."""
 
     code = "PROJECTION_DAMAGED"
-    default_advice = "Read it all from the ledger again: --rebuild."
+    default_advice = "Rebuild it from the ledger with --rebuild."
 
 
 @dataclass(frozen=True, slots=True)
@@ -162,7 +162,7 @@ class Projection:
             with self._transaction():
                 self._prepare()
         except (sqlite3.Error, OSError) as error:
-            raise ConfigurationError(f"{path} cannot be used: {error}.") from error
+            raise ConfigurationError(f"Failed to open {path}: {error}.") from error
 
     def __enter__(self) -> Self:
         """Returns the projection."""
@@ -187,14 +187,16 @@ class Projection:
             self._create()
             return
         if "meta" not in tables:
-            raise ConfigurationError(f"{self._path} is no projection.", advice="Name another file.")
+            raise ConfigurationError(
+                f"{self._path} is not a projection database.", advice="Choose another file."
+            )
         ((version, ledger),) = self._db.execute("SELECT version, ledger FROM meta").fetchall()
         if version > _SCHEMA_VERSION:
-            advice = "Remove it; it is made again from the ledger."
-            raise ConfigurationError(f"{self._path} is of a newer version.", advice=advice)
+            advice = "Delete the file. It will be rebuilt from the ledger."
+            raise ConfigurationError(f"{self._path} was created by a newer version.", advice=advice)
         if ledger != self._ledger_id:
             raise ConfigurationError(
-                f"{self._path} belongs to the ledger {ledger.hex()}.", advice="Name another file."
+                f"{self._path} belongs to the ledger {ledger.hex()}.", advice="Choose another file."
             )
         if version < _SCHEMA_VERSION:
             for table in sorted(tables & {*_TABLES}):
@@ -332,7 +334,7 @@ class Projection:
     def _require(self, account: AccountId) -> Followed:
         state = self.followed(account)
         if state is None:
-            raise LookupError(f"the projection does not have the account {account.hex()}")
+            raise LookupError(f"account {account.hex()} is not in the projection")
         return state
 
     # -- reading ---------------------------------------------------------------------------------
@@ -534,7 +536,7 @@ def _number(data: bytes) -> int:
 
 def _integer(value: int) -> int:
     if value > _MAX_INTEGER:
-        raise ProjectionDamaged(f"{value} is beyond 2^63: no projection can hold it.")
+        raise ProjectionDamaged(f"{value} is too large for the projection, whose limit is 2^63.")
     return value
 
 
@@ -546,7 +548,10 @@ def _packed(columns: Columns) -> bytes:
         columns.credits_posted,
     )
     if not all(0 <= value <= MAX_AMOUNT for value in values):
-        raise ProjectionDamaged(f"A column would be {min(values)} to {max(values)}.")
+        raise ProjectionDamaged(
+            f"Balance out of range: the account's columns would be between {min(values)} and "
+            f"{max(values)}."
+        )
     return b"".join(value.to_bytes(_AMOUNT_BYTES, "big") for value in values)
 
 

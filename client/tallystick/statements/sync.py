@@ -99,8 +99,8 @@ def _readable(account: AccountId, row: AccountRow | None) -> AccountRow:
 
 def _unreadable(account: AccountId) -> InvalidArgument:
     return InvalidArgument(
-        f"There is no account {account.hex()} that this key may read.",
-        advice="Use a key of its owner, or an AUDIT key: --key.",
+        f"Account {account.hex()} not found, or not visible to this key.",
+        advice="Pass a key of its owner, or an AUDIT key, with --key.",
     )
 
 

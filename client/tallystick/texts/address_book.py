@@ -130,7 +130,8 @@ class AddressBook:
         if taken:
             raise InvalidArgument(
                 f"In the address book, {'; '.join(taken)}. Nothing was replaced.",
-                advice="Note it under another name, or replace the entry: `add` with --replace.",
+                advice="Choose another name, or overwrite the entry by running `add` with "
+                "--replace.",
             )
 
     def copy(self) -> "AddressBook":
@@ -168,7 +169,7 @@ def load_book(directory: Path) -> AddressBook:
     except SavedTextError as error:
         raise ConfigurationError(
             f"{path} cannot be read: {error}.",
-            advice="Correct it or remove it; ids are in the ledger.",
+            advice="Fix or delete the file. The IDs themselves are stored on the ledger.",
         ) from error
     book.before = book.copy()
     return book
@@ -178,7 +179,7 @@ def require_unused(name: str, names: Container[str]) -> None:
     """Raises InvalidArgument if `name` is already in `names`."""
     if name in names:
         raise InvalidArgument(
-            f"{name} is in the address book already.", advice="Choose another name."
+            f"{name} is already in the address book.", advice="Choose another name."
         )
 
 
@@ -193,9 +194,9 @@ def require_name(name: str) -> str:
         )
     if not _NAME.fullmatch(name):
         raise InvalidArgument(
-            f"{name!r} cannot be a name in the address book.",
-            advice="Names have at most 64 letters a-z, digits, dots, dashes and underscores, "
-            "and begin with a letter or digit.",
+            f"Invalid address book name: {name!r}.",
+            advice="Use at most 64 letters a-z, digits, dots, dashes and underscores, starting "
+            "with a letter or digit.",
         )
     return name
 
@@ -237,8 +238,8 @@ def _id(text: str, what: str, names: Iterable[str]) -> bytes:
     plain = digits_of(text)
     if not _HEX_ID.fullmatch(plain):
         raise InvalidArgument(
-            f"{text!r} is not {_A[what]} in the address book, and not an id"
-            f"{did_you_mean(plain, names)}.",
+            f"{text!r} is not {_A[what]} in the address book, and not an "
+            f"id{did_you_mean(plain, names)}.",
             advice=id_advice(text),
         )
     return bytes.fromhex(plain)

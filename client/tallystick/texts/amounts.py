@@ -86,7 +86,7 @@ def parse_amount(
         number = plain if _DECIMAL_POINT.fullmatch(plain) else "12.50"
         raise InvalidArgument(
             f"{shown} has a point or comma but no unit.",
-            advice=f"Write the unit: {number} {example}.",
+            advice=f"Add the unit: {number} {example}.",
         )
     if not any(exponents.get(each.symbol or unit) for each in meanings):
         whole = {each for each in meanings if not each.fraction}
@@ -96,8 +96,8 @@ def parse_amount(
     if len(meanings) > 1:
         ways = sorted(f"{each.whole}.{each.fraction}".rstrip(".") for each in meanings)
         raise InvalidArgument(
-            f"{shown} can mean {' or '.join(ways)}.",
-            advice="Leave out what separates thousands, and begin decimals with a point.",
+            f"{shown} is ambiguous: it can mean {' or '.join(ways)}.",
+            advice="Omit thousands separators, and use a point for decimals.",
         )
     (meaning,) = meanings
     return _exact(meaning, meaning.symbol or unit, exponents, shown)
@@ -121,12 +121,13 @@ def _exact(
     exponent = exponents[symbol] if symbol else 0
     if len(meaning.fraction.rstrip("0")) > exponent:
         raise InvalidArgument(
-            f"{symbol} has {exponent} decimal{'' if exponent == 1 else 's'}, {shown} has more.",
+            f"{shown} has too many decimals: {symbol} has {exponent} "
+            f"decimal{'' if exponent == 1 else 's'}.",
             advice="Amounts are never rounded.",
         )
     steps = int(meaning.whole + meaning.fraction[:exponent].ljust(exponent, "0"))
     if steps > MAX_AMOUNT:
-        raise InvalidArgument(f"{shown} is more than the ledger can count: it exceeds 128 bits.")
+        raise InvalidArgument(f"{shown} is too large: it exceeds 128 bits.")
     return ParsedAmount(steps, symbol)
 
 
@@ -166,23 +167,23 @@ def _refuse_other_notations(
     """Raises a specific error for negative, currency-sign and other unsupported forms."""
     if plain.startswith(("-", "\N{MINUS SIGN}")) and re.search("[0-9]", plain):
         raise InvalidArgument(
-            f"{shown} is below zero.",
-            advice="Amounts are not: the command says which way the money goes.",
+            f"{shown} is negative.",
+            advice="Use a positive amount. The command determines the direction of the payment.",
         )
     if any(unicodedata.category(each) == "Sc" for each in plain):
         raise InvalidArgument(
-            f"{shown} names no unit: several currencies share such a sign.",
-            advice=f"Write the unit's symbol: 5 {example}.",
+            f"{shown} uses a currency sign, which does not identify a unit.",
+            advice=f"Use the unit's symbol: 5 {example}.",
         )
     if _SCIENTIFIC.fullmatch(plain):
         raise InvalidArgument(
-            f"{shown} is in scientific notation.", advice="Write all digits: 1000."
+            f"{shown} is in scientific notation.", advice="Write out all digits, such as 1000."
         )
     if any(each.symbol in exponents for each in _meanings(plain.upper())) and not any(
         each.symbol in exponents for each in _meanings(plain)
     ):
         raise InvalidArgument(
-            f"{shown} names its unit in small letters.", advice=f"Write {plain.upper()}."
+            f"{shown} has a lowercase unit symbol.", advice=f"Write {plain.upper()}."
         )
 
 
@@ -192,19 +193,20 @@ def _not_an_amount(
     units = [word for word in plain.split() if word in exponents]
     if len(set(units)) > 1:
         return InvalidArgument(
-            f"{shown} names {len(units)} units.",
-            advice=f"Put quotation marks around an amount behind an option: '5 {units[-1]}'.",
+            f"{shown} contains {len(units)} units.",
+            advice="Put quotation marks around an amount that is an option's value: '5 "
+            f"{units[-1]}'.",
         )
     for each in _meanings(plain):
         if _SYMBOL.fullmatch(each.symbol):
             return InvalidArgument(
                 f"The unit {each.symbol} is not in the address book.",
-                advice="Register it (tallystick unit new), add it (tallystick unit add), "
-                "or write smallest steps without a symbol.",
+                advice="Register it (tallystick unit new), add it (tallystick unit add), or give "
+                "the amount in minor units without a symbol.",
             )
     return InvalidArgument(
-        f"{shown} is not an amount.",
-        advice=f"Write 12.50 {example}, or whole smallest steps: 1250.",
+        f"Invalid amount: {shown}.",
+        advice=f"Write 12.50 {example}, or an integer in minor units, such as 1250.",
     )
 
 

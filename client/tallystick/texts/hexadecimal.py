@@ -30,5 +30,9 @@ def id_advice(text: str) -> str:
     """Returns advice on the expected format for an invalid ID."""
     digits = digits_of(text)
     wanted = 2 * ID_BYTES
-    has = f"; this has {len(digits)}" if _DIGITS.fullmatch(digits) and len(digits) != wanted else ""
+    has = (
+        (f"; this one has {len(digits)}")
+        if _DIGITS.fullmatch(digits) and len(digits) != wanted
+        else ""
+    )
     return f"Ids are {wanted} hexadecimal digits{has}."

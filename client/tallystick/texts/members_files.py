@@ -18,7 +18,7 @@ from tallystick_ledger.governance.members_file import History, MembersFile, file
 
 _PEM: Final = re.compile("-----BEGIN CERTIFICATE-----.+?-----END CERTIFICATE-----", re.DOTALL)
 GET_ONE: Final = (
-    "Nodes may have joined since. Get the ledger's newest members file from somebody who uses it "
+    "The membership may have changed. Get the latest members file from a user of the ledger "
     "(`tallystick members save FILE`), and add --members FILE."
 )
 
@@ -35,10 +35,10 @@ def read_kept(path: Path, genesis: Genesis) -> MembersFile:
         file = MembersFile.parse(read_text(path))
         History.kept(file)
         if file.genesis != genesis:
-            raise ProofError("it is of another ledger")
+            raise ProofError("it is for another ledger")
     except ProofError as error:
         raise ConfigurationError(
-            f"{path} does not say who the nodes are: {error}.", advice="Remove it."
+            f"Invalid members file {path}: {error}.", advice="Delete the file."
         ) from error
     return file
 
@@ -65,7 +65,7 @@ def read_given(path: Path, genesis: Genesis) -> tuple[MembersFile, History]:
         file = MembersFile.parse(read_text(path, error_type=InvalidArgument))
         return file, file.verify(genesis)
     except ProofError as error:
-        raise InvalidArgument(f"{path} does not say who the nodes are: {error}.") from error
+        raise InvalidArgument(f"Invalid members file {path}: {error}.") from error
 
 
 def find_history(genesis: Genesis, given: Path | None, directory: Path) -> History:

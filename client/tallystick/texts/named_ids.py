@@ -121,7 +121,7 @@ class NamedIds:
             return kind(bytes.fromhex(digits_of(value)))
         except ValueError:
             raise InvalidArgument(
-                f"{value!r} is not an id.", advice="Ids are written in hexadecimal digits."
+                f"Invalid id: {value!r}.", advice="Expected hexadecimal digits."
             ) from None
 
     def account_text(self, account: AccountId | None) -> str:
@@ -160,7 +160,8 @@ class NamedIds:
         symbol = text if text in book.units else book.symbol(UnitId(bytes_of(text)))
         if not symbol:
             raise InvalidArgument(
-                f"The unit {text} is not in the address book, which knows its decimals.",
+                f"The unit {text} is not in the address book, so its number of decimals is "
+                "unknown.",
                 advice="Add it: tallystick unit add.",
             )
         return symbol, book.units[symbol].exponent

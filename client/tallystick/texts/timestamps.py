@@ -40,7 +40,9 @@ _INSTANT: Final = re.compile(
 _SINCE_1970: Final = re.compile(
     r"(1\d{9}) (?: ((?:\d{3}){0,3}) | [.,](\d{1,9}) )", re.ASCII | re.VERBOSE
 )
-_ADVICE: Final = "Write a day, 2026-12-31, or an instant, 2026-12-31T18:00 or 2026-12-31T18:00Z."
+_ADVICE: Final = (
+    "Use a date such as 2026-12-31, or a time such as 2026-12-31T18:00 or 2026-12-31T18:00Z."
+)
 
 
 def parse_instant(text: str, zone: tzinfo = UTC) -> TimestampNs:
@@ -62,20 +64,20 @@ def parse_instant(text: str, zone: tzinfo = UTC) -> TimestampNs:
         return TimestampNs(int(digits + (more or fraction).ljust(9, "0")))
     match = _INSTANT.fullmatch(text.strip())
     if match is None:
-        raise InvalidArgument(f"{text!r} is not a date.", advice=_ADVICE)
+        raise InvalidArgument(f"Invalid date: {text!r}.", advice=_ADVICE)
     found = match.groupdict(default="")
     offset = found["offset"] or found["day_offset"]
     try:
         local = _local(found)
         zone = _fixed(offset) if offset else zone
     except ValueError as error:
-        raise InvalidArgument(f"{text!r} is not a date: {error}.", advice=_ADVICE) from error
+        raise InvalidArgument(f"Invalid date {text!r}: {error}.", advice=_ADVICE) from error
     if found["hour"] or found["clock"]:
         _require_once(text.strip(), local, zone)
     since = local - _EPOCH - _offset(local, zone)
     seconds = since.days * 86_400 + since.seconds
     if seconds < 0:
-        raise InvalidArgument(f"{text!r} lies before 1970, when no ledger existed.", advice=_ADVICE)
+        raise InvalidArgument(f"Invalid date: {text!r} is before 1970.", advice=_ADVICE)
     return TimestampNs(min(seconds * _NS_PER_S + int(found["fraction"].ljust(9, "0")), LAST_NS))
 
 
@@ -91,7 +93,7 @@ def parse_zone(name: str) -> tzinfo:
         return time_zone(name)
     except (LookupError, ValueError, OSError) as error:
         raise InvalidArgument(
-            f"There is no time zone {name!r}.", advice="Write it as Europe/Berlin, or UTC."
+            f"Unknown time zone: {name!r}.", advice="Use a name such as Europe/Berlin, or UTC."
         ) from error
 
 
@@ -163,6 +165,6 @@ def _require_once(text: str, local: datetime, zone: tzinfo) -> None:
     often = "never" if before < after else "twice"
     written = [local.replace(tzinfo=timezone(each)).isoformat() for each in (before, after)]
     raise InvalidArgument(
-        f"The clocks of {zone} show {text!r} {often}.",
+        f"Invalid local time: because of a clock change, clocks in {zone} {often} show {text!r}.",
         advice=f"Add the offset: {written[0]} or {written[1]}.",
     )

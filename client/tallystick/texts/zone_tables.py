@@ -33,10 +33,10 @@ def make(name: str, since: datetime, until: datetime) -> ZoneTable:
     try:
         zone = time_zone(name)
     except (LookupError, ValueError, OSError) as error:
-        raise InvalidArgument(f"The time-zone database has no {name!r}.") from error
+        raise InvalidArgument(f"Unknown time zone: {name!r}.") from error
     start, end = _seconds(since), _seconds(until)
     if not 0 <= start < end:
-        raise InvalidArgument("A table ends after it begins, and begins in 1970 or later.")
+        raise InvalidArgument("A table must start in 1970 or later, and must end after it starts.")
     transitions: list[tuple[TimestampNs, int]] = []
     at, offset = start, _offset_s(zone, start)
     while at < end:
@@ -50,8 +50,8 @@ def make(name: str, since: datetime, until: datetime) -> ZoneTable:
             at = following
     if len(transitions) > MAX_TRANSITIONS:
         raise InvalidArgument(
-            f"{name} changes its offset {len(transitions)} times until then, 64 is the most.",
-            advice="Choose an earlier end, and publish a newer table before it.",
+            f"{name} has {len(transitions)} offset changes in this period, but the maximum is 64.",
+            advice="Choose an earlier end, and publish a newer table before then.",
         )
     first = _offset_s(zone, start)
     return ZoneTable(
@@ -79,6 +79,6 @@ def _offset_s(zone: ZoneInfo, second: int) -> int:
 
 def _seconds(moment: datetime) -> int:
     if moment.tzinfo is None:
-        raise InvalidArgument("A moment needs its time zone.")
+        raise InvalidArgument("The datetime must have a time zone.")
     difference = moment - _EPOCH
     return difference.days * _STEP_S + difference.seconds

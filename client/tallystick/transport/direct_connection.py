@@ -85,7 +85,7 @@ class DirectConnection(asyncio.Protocol):
             grpc.aio.AioRpcError: The link has ended.
         """
         if self._transport is None:
-            fail(grpc.StatusCode.UNAVAILABLE, "the link has ended")
+            fail(grpc.StatusCode.UNAVAILABLE, "the direct connection is closed")
         self._transport.write(len(message).to_bytes(LENGTH_BYTES, "little") + message)
         self.is_mute = not self._has_answered
         self._asked_s = now_s = self._loop.time()
@@ -103,7 +103,9 @@ class DirectConnection(asyncio.Protocol):
     def _end_late(self, now_s: float) -> float:
         for asked in tuple(self._unanswered):
             if asked.due_s <= now_s and not asked.answer.done():
-                asked.end(error_of(grpc.StatusCode.DEADLINE_EXCEEDED, "no answer in time"))
+                asked.end(
+                    error_of(grpc.StatusCode.DEADLINE_EXCEEDED, "timed out waiting for a response")
+                )
                 if self._heard_s < asked.sent_s:  # nothing at all was received since
                     self.end()
         open_ = (each.due_s for each in self._unanswered if not each.answer.done())
@@ -139,7 +141,7 @@ class DirectConnection(asyncio.Protocol):
         self.ended.set()
         while self._unanswered:
             self._unanswered.popleft().end(
-                error_of(grpc.StatusCode.UNAVAILABLE, "the node hung up")
+                error_of(grpc.StatusCode.UNAVAILABLE, "the node closed the connection")
             )
 
     def _answered(self, message: bytes) -> None:
@@ -150,7 +152,7 @@ class DirectConnection(asyncio.Protocol):
         try:
             response = wire.decode_submit_response(message)
         except wire.WireError as error:
-            asked.end(error_of(grpc.StatusCode.INTERNAL, f"no answer: {error}"))
+            asked.end(error_of(grpc.StatusCode.INTERNAL, f"invalid response: {error}"))
         else:
             self._has_answered, self.is_mute = True, False
             asked.end(response)

@@ -109,8 +109,8 @@ def require_grpc() -> None:
     """Raises ConfigurationError if this process was forked while gRPC was running."""
     if _PROCESS.lost_grpc:
         raise ConfigurationError(
-            "This process was forked while its parent used gRPC, which cannot run here.",
-            advice="Make no calls in the parent while it forks, or start processes by 'spawn' "
+            "This process was forked while its parent was using gRPC, so gRPC cannot run in it.",
+            advice="Avoid calls in the parent while it forks, or use the 'spawn' start method "
             "(multiprocessing.set_start_method).",
         )
 

@@ -24,8 +24,8 @@ _T = TypeVar("_T")
 _Arguments = TypeVarTuple("_Arguments")
 _STARTED: Final[list[bool]] = []  # non-empty once gRPC's thread has started
 _ADVICE: Final = (
-    "Run it where threads are real: gunicorn with -k gthread or uvicorn's workers, Celery with its"
-    " prefork pool."
+    "Use native threads: gunicorn with -k gthread or uvicorn workers, or Celery with its prefork "
+    "pool."
 )
 
 
@@ -37,9 +37,7 @@ def is_patched() -> bool:
     """
     eventlet = sys.modules.get("eventlet.patcher")
     if eventlet is not None and eventlet.is_monkey_patched("thread"):
-        raise ConfigurationError(
-            "eventlet has replaced this process's threads; gRPC stands still there.", advice=_ADVICE
-        )
+        raise ConfigurationError("gRPC cannot run under eventlet's monkey patch.", advice=_ADVICE)
     monkey = sys.modules.get("gevent.monkey")
     return monkey is not None and bool(monkey.is_module_patched("threading"))
 

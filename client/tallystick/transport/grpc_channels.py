@@ -105,8 +105,8 @@ def proxy_advice(address: str) -> str:
     if not variable:
         return ""
     return (
-        f"The environment variable {variable} sends this connection through a proxy: check that the"
-        f" proxy lets it through, or add {_host(address)} to no_proxy to connect directly."
+        f"The environment variable {variable} sends this connection through a proxy. Check that "
+        f"the proxy allows it, or add {_host(address)} to no_proxy to connect directly."
     )
 
 

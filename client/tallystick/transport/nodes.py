@@ -363,7 +363,9 @@ class NodePool:
             endpoints = endpoints.split(",")
         self._addresses = list(dict.fromkeys(each.strip() for each in endpoints))
         if not self._addresses:
-            raise ConfigurationError("There is no endpoint.", advice="Name at least one host:port.")
+            raise ConfigurationError(
+                "No endpoints are configured.", advice="Specify at least one host:port."
+            )
         for address in self._addresses:
             require_address(address)
         self._tls = tls
@@ -483,12 +485,13 @@ def require_address(address: str) -> None:
     scheme, is_url, place = address.partition("://")
     if is_url and scheme.lower() in {"http", "https"}:
         raise ConfigurationError(
-            f"{address!r} is the address of a web page, not an endpoint.",
+            f"Invalid endpoint: {address!r} is a URL.",
             advice=f"Write it as host:port: {place.partition('/')[0]}.",
         )
     if not _is_address(address):
         raise ConfigurationError(
-            f"{address!r} is no endpoint.", advice="Write it as host:port, such as 127.0.0.1:7401."
+            f"Invalid endpoint: {address!r}.",
+            advice="Write it as host:port, such as 127.0.0.1:7401.",
         )
 
 

@@ -80,12 +80,10 @@ OF_THE_MOMENT: Final = frozenset({Code.ID_IN_FUTURE, Code.UNKNOWN_SIGNER, Code.T
 # A node that is merely busy requests a delay well below this.
 _LONG_WAIT_S: Final = 5.0
 _NO_ROOM: Final = (
-    "The nodes had no room for it in time: they are too busy, or its principal has sent as many "
-    "envelopes of late as the ledger allows."
+    "The nodes had no capacity for it in time: they are overloaded, or its principal has reached "
+    "the ledger's limit on recent envelopes."
 )
-_UNKNOWN_ADVICE: Final = (
-    "Read with a key that is registered and active; check this machine's clock."
-)
+_UNKNOWN_ADVICE: Final = "Use a key that is registered and active, and check this machine's clock."
 # gRPC's text for an oversized message, on either side. Another node would fail the same way.
 _TOO_LARGE: Final = "message larger than max"
 _SIZE_ADVICE: Final = (
@@ -219,7 +217,7 @@ def interpret(
     )
     outcomes = response.outcomes
     if len(outcomes) % OUTCOME.size or not outcomes:
-        return note_rpc_failure(batch, ConnectionFailed("A node's answer is garbled."))
+        return note_rpc_failure(batch, ConnectionFailed("A node's response is malformed."))
     if _succeed_fast_path(batch, response):
         return step
     rows = list(split_results(outcomes, response.results))
@@ -227,7 +225,7 @@ def interpret(
         rows *= len(batch)  # one code for the whole message
     if len(rows) != len(batch) and rows[-1][0] != Code.MALFORMED:
         # A node stops reading after MALFORMED, so the rest was not committed.
-        return note_rpc_failure(batch, ConnectionFailed("A node's answer is incomplete."))
+        return note_rpc_failure(batch, ConnectionFailed("A node's response is incomplete."))
     for waiting, (code, record_count, placed, result_bytes) in zip(batch, rows, strict=False):
         if code and code < FIRST_RESULT_CODE:
             _not_ordered(waiting, code, step, storage_full=response.storage_full)
@@ -240,7 +238,7 @@ def interpret(
                 waiting.stored.envelope_id, code, record_count, placed, result_bytes
             )
         except ValueError:
-            waiting.fail(ProtocolError(f"A node answered with code {code}, unknown here."))
+            waiting.fail(ProtocolError(f"A node returned an unknown result code: {code}."))
             continue
         if is_done(outcome):
             waiting.succeed(outcome)
@@ -308,7 +306,7 @@ def rpc_error(error: grpc.aio.AioRpcError, address: str) -> TallystickError:
 
 def connection_error(cause: str, advice: str = "") -> ConnectionFailed:
     """Returns the error for a request that reached no node."""
-    return ConnectionFailed(f"No node could be asked: {cause.rstrip('.')}.", advice=advice)
+    return ConnectionFailed(f"No node could be reached: {cause.rstrip('.')}.", advice=advice)
 
 
 def _not_ordered(waiting: Waiting[Receipt], number: int, step: Step, *, storage_full: bool) -> None:
@@ -316,7 +314,7 @@ def _not_ordered(waiting: Waiting[Receipt], number: int, step: Step, *, storage_
     try:
         code = Code(number)
     except ValueError:
-        waiting.fail(ProtocolError(f"A node refused with code {number}, unknown here."))
+        waiting.fail(ProtocolError(f"A node returned an unknown rejection code: {number}."))
         return
     waiting.full_answers = waiting.full_answers + 1 if storage_full else 0
     if storage_full and waiting.doubt:
@@ -365,10 +363,10 @@ def _do_not_wait_in_vain(waiting: Waiting[Receipt], step: Step) -> None:
         Code.OVERLOADED,
         waiting.stored.envelope_id,
         message=(
-            "The signer's principal has used up its daily quota of the log. It can continue at "
+            "The signer's principal has used up its daily log quota, which resets at "
             f"{moment:%Y-%m-%d %H:%M} UTC."
         ),
-        advice="Send it in a new envelope then, or ask the operators of the nodes for more.",
+        advice="Send a new envelope after that, or ask the node operators for a higher quota.",
     )
     error.retry_after_s = wait_s
     waiting.suspect(error, step)
@@ -380,7 +378,7 @@ def _storage_full(envelope_id: bytes) -> StorageFull:
         Code.OVERLOADED,
         envelope_id,
         message="The disks of the ledger's nodes are full.",
-        advice="Tell the operators of the nodes. Nothing was ordered: send it again later.",
+        advice="Notify the node operators. Nothing was committed, so you can retry later.",
     )
     error.code = "STORAGE_FULL"
     return error
@@ -388,5 +386,5 @@ def _storage_full(envelope_id: bytes) -> StorageFull:
 
 def _broken_answer(waiting: Waiting[Receipt], step: Step) -> None:
     waiting.doubt = True
-    waiting.cause = "a node's answer does not fit what was sent"
+    waiting.cause = "a node's response does not match the request"
     step.node_failed = True

@@ -86,7 +86,7 @@ class PersistentStream:
                 answer = await call.read()
                 await self._look_for_links(call)
         except TimeoutError:
-            fail(grpc.StatusCode.DEADLINE_EXCEEDED, "no answer in time")
+            fail(grpc.StatusCode.DEADLINE_EXCEEDED, "timed out waiting for a response")
         except asyncio.CancelledError:
             task = asyncio.current_task()
             if task is None or task.cancelling():

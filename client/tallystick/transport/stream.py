@@ -152,7 +152,7 @@ class SubmitStream(Delivery[MessageOutcome]):
                 the stream is not open.
         """
         if len(message) > limits.MAX_MESSAGE_BYTES:
-            raise InvalidArgument(f"A message has {len(message)} bytes, more than 1 MiB.")
+            raise InvalidArgument(f"Message too large: {len(message)} bytes. The limit is 1 MiB.")
         first = Stored.from_bytes(message[: envelope_bytes(message, 0)])
         await self._slots.acquire()
         if self._runner is None or self._runner.done():
@@ -203,7 +203,7 @@ class SubmitStream(Delivery[MessageOutcome]):
                     return step
         except TimeoutError:
             self._pool.silent(node)
-            return _broken(batch, f"{node.address} did not answer in time")
+            return _broken(batch, f"{node.address} did not respond in time")
         except (asyncio.InvalidStateError, grpc.aio.UsageError) as error:
             return _broken(batch, f"{node.address}: {error}")
         finally:
@@ -227,7 +227,7 @@ class SubmitStream(Delivery[MessageOutcome]):
         sent = self._unanswered[0]
         codes = codes_of(response)
         if not codes:
-            return _broken(self._unanswered, "a node's answer is garbled")
+            return _broken(self._unanswered, "a node's response is malformed")
         again = codes & ELSEWHERE
         if not again and not (sent.doubt and codes & OF_THE_MOMENT):
             del self._unanswered[0]
@@ -244,7 +244,7 @@ class SubmitStream(Delivery[MessageOutcome]):
         # The node responded, so this attempt leaves no doubt unless the code is UNAVAILABLE.
         sent.under_way = Code.UNAVAILABLE in again
         names = ", ".join(Code(code).name for code in sorted(again))
-        why = names or "a refusal that decides nothing about an earlier attempt"
+        why = names or ("a rejection that does not rule out an earlier attempt")
         _broken(self._unanswered, FULL if response.storage_full else why)
         return Step(
             node_failed=Code.UNAVAILABLE in again,
@@ -271,7 +271,7 @@ class SubmitStream(Delivery[MessageOutcome]):
             sent.succeed(outcome)
         finally:
             sent.doubt = True
-            sent.give_up(f"{source} refused some of it, and no other node confirms that")
+            sent.give_up(f"{source} rejected part of it, and no other node confirmed that")
 
 
 def codes_of(response: wire.SubmitResponse) -> set[int]:

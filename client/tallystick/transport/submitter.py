@@ -249,7 +249,7 @@ class Submitter(Delivery[Receipt]):
             waiting.fail(waiting.explained(found))
         elif verdict is not None:
             waiting.doubt = step.node_failed = True
-            waiting.cause = f"{source} refused it, and no other node confirms that"
+            waiting.cause = f"{source} rejected it, and no other node confirmed that"
 
 
 def _send(batch: list[Waiting[Receipt]]) -> bytes:

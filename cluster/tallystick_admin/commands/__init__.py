@@ -8,21 +8,21 @@ _HERE: Final = "tallystick_admin.commands"
 
 COMMANDS: Final[Panels] = {
     "Operating nodes": {
-        "genesis": Entry(
-            f"{_HERE}.genesis:app", "Make the genesis file of a new ledger; show one."
-        ),
+        "genesis": Entry(f"{_HERE}.genesis:app", "Create or show a ledger's genesis file."),
         "backup": Entry(
-            f"{_HERE}.backup:app", "Copy what is new in the log, and check it.", "node"
+            f"{_HERE}.backup:app", "Back up the log incrementally and verify it.", "node"
         ),
-        "restore": Entry(f"{_HERE}.restore:app", "Check a back-up; go on from it.", "node"),
+        "restore": Entry(
+            f"{_HERE}.restore:app", "Verify a backup, or restore the ledger from it.", "node"
+        ),
         "authority": Entry(
             f"{_HERE}.authority:app",
-            "Renew the nodes' certificates; change who signs them.",
+            "Renew node TLS certificates and rotate their CA.",
             "node",
         ),
-        "node": Entry(f"{_HERE}.node:app", "Prepare, run and repair a node.", "node"),
+        "node": Entry(f"{_HERE}.node:app", "Set up, run and repair a node.", "node"),
     },
     "Proofs and reports": {
-        "audit": Entry(f"{_HERE}.audit:app", "Check a whole ledger, offline.", "node"),
+        "audit": Entry(f"{_HERE}.audit:app", "Verify an entire ledger offline.", "node"),
     },
 }

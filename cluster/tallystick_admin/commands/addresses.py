@@ -47,15 +47,15 @@ def read_places(hosts: Sequence[str], nodes: Sequence[int]) -> dict[int, NodeAdd
         place = read_place(found["place"]) if found else None
         if found is None or place is None or int(found["raft_id"]) in places:
             raise InvalidArgument(
-                f"{text!r} gives no address for one more node.",
-                advice="Write --host 1=node1.example.org, once for each node.",
+                f"Invalid or duplicate --host value: {text!r}.",
+                advice="Pass --host once per node, as in --host 1=node1.example.org.",
             )
         places[int(found["raft_id"])] = place
     if nodes and sorted(places) != sorted(nodes):
         raise InvalidArgument(
-            f"The genesis has the nodes {', '.join(map(str, nodes))}, and --host names "
+            f"The genesis has the nodes {', '.join(map(str, nodes))}, but --host names "
             f"{', '.join(map(str, places))}.",
-            advice="Give one --host for each node of the genesis.",
+            advice="Pass one --host for each node in the genesis.",
         )
     return places
 

@@ -47,46 +47,59 @@ from tallystick_node.peers.identity import (
 )
 from tallystick_node.storage import Store
 
-app = typer.Typer(help="Check a whole ledger, offline.")
+app = typer.Typer(help="Verify an entire ledger offline.")
 
 
 @app.command("audit")
 def audit_ledger(
     source: Annotated[
         Path,
-        typer.Argument(help="A back-up, a stopped node's directory, or a file of `node export`."),
+        typer.Argument(
+            help="Log to audit: a backup, a stopped node's directory, or a file from `node export`."
+        ),
     ],
     other: Annotated[
         Path | None,
-        typer.Argument(help="The same of a second ledger: also checks the payments between both."),
+        typer.Argument(
+            help="Log of a second ledger. If given, the payments between the two ledgers are "
+            "also checked."
+        ),
     ] = None,
     genesis: Annotated[
         list[Path] | None,
-        typer.Option(help="Each ledger's genesis, from a source you trust. Default: SOURCE's."),
+        typer.Option(help="Trusted genesis file, one per ledger. Default: the one in SOURCE."),
     ] = None,
     signed: Annotated[
         list[Path] | None,
-        typer.Option(help="Receipts and checkpoints that nodes have signed: the log has to fit."),
+        typer.Option(
+            help="Signed receipt or checkpoint file that the log must be consistent with. "
+            "Repeatable."
+        ),
     ] = None,
     members: Annotated[
         list[Path] | None,
         typer.Option(
-            help="Who the nodes were: a file of `tallystick members save`. Default: SOURCE's."
+            help="Members file from `tallystick members save`, for verifying the --signed files. "
+            "Default: the one in SOURCE."
         ),
     ] = None,
     restored: Annotated[
         list[Path] | None,
         typer.Option(
-            help="What operators have decided when they restored a ledger. Default: SOURCE's."
+            help="File with the operators' decisions to restore the ledger from a backup. "
+            "Default: the one in SOURCE."
         ),
     ] = None,
     by_specification: Annotated[
         bool,
         typer.Option(
-            "--specification", help="Apply everything by the specification, too: much slower."
+            "--specification",
+            help="Also replay the log with the executable specification. Much slower.",
         ),
     ] = False,
-    as_json: Annotated[bool, typer.Option("--json", help="Print one JSON object.")] = False,
+    as_json: Annotated[
+        bool, typer.Option("--json", help="Print the result as one JSON object.")
+    ] = False,
 ) -> None:
     """Verify every signature, root hash and rule of a ledger by replaying its log.
 
@@ -172,7 +185,7 @@ def audit_both(first: Path, second: Path, given: Given | None = None) -> Audited
     ledgers = _geneses([first, second], given.genesis)
     if ledgers[0] == ledgers[1]:
         raise InvalidArgument(
-            f"{first} and {second} are of the same ledger.", advice="Audit each one alone."
+            f"{first} and {second} belong to the same ledger.", advice="Audit each one separately."
         )
     with TemporaryFile() as one, TemporaryFile() as other:
         here, there = Extract(ledgers[0].ledger_id, one), Extract(ledgers[1].ledger_id, other)
@@ -190,11 +203,12 @@ def _geneses(sources: Sequence[Path], paths: Sequence[Path]) -> list[Genesis]:
     """
     for source in sources:
         if not source.exists():
-            raise InvalidArgument(f"There is no {source}.")
+            raise InvalidArgument(f"File or directory not found: {source}.")
     given = {each.ledger_id: each for each in map(read_genesis, paths)}
     if len(given) > len(sources):
         raise InvalidArgument(
-            f"--genesis names {len(given)} ledgers, for {counted(len(sources), 'log')}."
+            f"Too many genesis files: --genesis names {len(given)} ledgers for "
+            f"{counted(len(sources), 'log')}."
         )
     claimed = [_claimed_ledger(source) if given else None for source in sources]
     spare = [each for ledger_id, each in given.items() if ledger_id not in claimed]
@@ -204,7 +218,8 @@ def _geneses(sources: Sequence[Path], paths: Sequence[Path]) -> list[Genesis]:
             continue
         if not spare and not source.is_dir():
             raise InvalidArgument(
-                f"A file has no genesis: {source}.", advice="Name the ledger's with --genesis."
+                f"Missing genesis for the exported log {source}.",
+                advice="Pass the ledger's genesis file with --genesis.",
             )
         found[at] = spare.pop(0) if spare else read_genesis(source / GENESIS_FILE)
     return [found[at] for at in range(len(sources))]
@@ -252,7 +267,9 @@ def _audit(
                 on_applied=on_applied,
             )
     except NodeError as error:
-        raise CommandFailed(f"{source}: {error}.", advice="Keep it as it is.") from error
+        raise CommandFailed(
+            f"{source}: {error}.", advice="Preserve the files unchanged as evidence."
+        ) from error
     return AuditedSource(source, trusted, found, restorations, given_up)
 
 
@@ -273,7 +290,7 @@ def _blocks(source: Path) -> Iterator[tuple[Blocks, int | None]]:
             with source.open("rb") as file:
                 yield FileBlocks(file), None
         except OSError as error:
-            raise InvalidArgument(f"{source} cannot be read: {error.strerror}.") from error
+            raise InvalidArgument(f"Failed to read {source}: {error.strerror}.") from error
         return
     with open_store(source) as store:
         yield NodeBlocks(store), store.commit_index
@@ -301,8 +318,8 @@ def roots_of(signed: Iterable[Signed]) -> dict[int, bytes]:
         other = found.setdefault(each.size, each)
         if other.root != each.root:
             raise CommandFailed(
-                f"{other.name} and {each.name} are about the same {each.size:,} envelopes, with "
-                "different roots: nodes have signed two logs.",
+                f"{other.name} and {each.name} have different root hashes for the same "
+                f"{each.size:,} envelopes: the nodes have signed two conflicting logs.",
                 advice="Keep both files as evidence.",
             )
     return {size: each.root for size, each in found.items()}
@@ -319,13 +336,11 @@ def read_signed(paths: Iterable[Path], history: History) -> list[Signed]:
         try:
             found.append(signed_in(str(path), parse_sent(path.read_bytes(), _parse), history))
         except OSError as error:
-            raise ConfigurationError(f"{path} cannot be read: {error.strerror}.") from error
+            raise ConfigurationError(f"Failed to read {path}: {error.strerror}.") from error
         except UnknownNodesError as error:
-            raise ConfigurationError(
-                f"{path} cannot be checked: {error}.", advice=GET_ONE
-            ) from error
+            raise ConfigurationError(f"Cannot verify {path}: {error}.", advice=GET_ONE) from error
         except (ProofError, SavedTextError) as error:
-            raise ConfigurationError(f"{path} proves nothing: {error}.") from error
+            raise ConfigurationError(f"{path} failed verification: {error}.") from error
     return found
 
 
@@ -344,7 +359,7 @@ def _restorations(path: Path, genesis: Genesis) -> tuple[Restoration, ...]:
     try:
         return check_all(parse_all(read_text(path)), genesis)
     except ProofError as error:
-        raise CommandFailed(f"{path} restores nothing: {error}.") from error
+        raise CommandFailed(f"{path} is not a valid restore decision: {error}.") from error
 
 
 def _report(audited: AuditedSource) -> Report:

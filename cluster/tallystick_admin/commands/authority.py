@@ -32,7 +32,8 @@ from tallystick_ledger.records import Authority, AuthorityOperation
 from tallystick_node.peers.certificates import is_issued_by
 
 app = typer.Typer(
-    no_args_is_help=True, help="Renew the nodes' certificates; change who signs them."
+    no_args_is_help=True,
+    help="Renew the nodes' TLS certificates and rotate their certificate authority.",
 )
 
 
@@ -41,7 +42,10 @@ def renew(
     options: Options,
     directory: Annotated[
         Path | None,
-        typer.Argument(help="The TLS authority that signs. Default: `authority` by the profile."),
+        typer.Argument(
+            help="Directory of the certificate authority that signs. Default: `authority` next "
+            "to the profile."
+        ),
     ] = None,
 ) -> None:
     """Renew the TLS certificates of all nodes remotely, without restarting them."""
@@ -65,7 +69,10 @@ def renew(
 def add(
     options: Options,
     directory: Annotated[
-        Path, typer.Argument(help="Of the new TLS authority; created if it is empty.")
+        Path,
+        typer.Argument(
+            help="Directory of the new certificate authority. If it is empty, a new CA is created."
+        ),
     ],
 ) -> None:
     """Add a certificate authority for nodes and clients to trust.
@@ -93,7 +100,9 @@ def add(
 @app.command()
 def end(
     options: Options,
-    certificate: Annotated[Path, typer.Argument(help="The certificate of the authority: ca.pem")],
+    certificate: Annotated[
+        Path, typer.Argument(help="Certificate of the CA to stop trusting, such as ca.pem.")
+    ],
 ) -> None:
     """Stop trusting a certificate authority. Requires the operators' approval."""
     with command_errors(), options.session(sends=True) as opened:
@@ -101,13 +110,18 @@ def end(
         path = _ca_file(options)
         left = [each for each in authorities_in(path.read_bytes()) if each != ended]
         if not left:
-            raise CommandFailed("The profile knows no other authority.", advice="Add one first.")
+            raise CommandFailed(
+                "Cannot remove the profile's only certificate authority.",
+                advice="Add another one first with `tallystick authority add`.",
+            )
         nodes = _nodes(options, opened)
 
         def look(member: Member) -> None:
             (shown,) = authorities_in(nodes.certificate_of(member))
             if not any(is_issued_by(shown, each) for each in left):
-                raise ClusterError(f"node {member.raft_id} still has a certificate by it")
+                raise ClusterError(
+                    f"node {member.raft_id} still has a certificate signed by this CA"
+                )
 
         _require_all(_each(nodes, look))
         missing = _order(opened, AuthorityOperation.END, ended)
@@ -146,7 +160,7 @@ def _each(nodes: Nodes, work: Callable[[Member], None]) -> dict[int, str]:
 
 def _require_all(done: dict[int, str]) -> None:
     if failed := [why for why in done.values() if why]:
-        raise CommandFailed(f"{'; '.join(failed)}.", advice="All nodes have to take part in this.")
+        raise CommandFailed(f"{'; '.join(failed)}.", advice="This step must succeed on all nodes.")
 
 
 def _report(options: Options, done: dict[int, str], word: str, summary: str) -> None:
@@ -163,14 +177,19 @@ def _report(options: Options, done: dict[int, str], word: str, summary: str) -> 
 def _nodes(options: Options, opened: Session) -> Nodes:
     client, ca_pem = opened.client, _ca_file(options).read_bytes()
     if client.genesis is None:
-        raise ConfigurationError("The profile names no genesis.", advice="Add the line genesis.")
+        raise ConfigurationError(
+            "The profile has no genesis file.", advice="Add a `genesis` setting to the profile."
+        )
     return Nodes.find(client.genesis, ca_pem, client.endpoints)
 
 
 def _ca_file(options: Options) -> Path:
     path = load_profile(options.profile).ca
     if path is None:
-        raise ConfigurationError("The profile names no TLS authority.", advice="Add the line ca.")
+        raise ConfigurationError(
+            "The profile has no TLS certificate authority.",
+            advice="Add a `ca` setting to the profile.",
+        )
     return path
 
 

@@ -27,29 +27,34 @@ from tallystick_node.launch import processor_count
 from tallystick_node.peers.identity import NodeIdentity
 from tallystick_node.throttle import Throttle
 
-app = typer.Typer(help="Copy what is new in the log, and check it.")
+app = typer.Typer(help="Back up the log incrementally and verify it.")
 
 
 @app.command()
 def backup(
     options: Options,
     directory: Annotated[
-        Path, typer.Argument(help="The back-up. An empty or missing directory begins one.")
+        Path,
+        typer.Argument(
+            help="Backup directory. If it is empty or missing, a new backup is created."
+        ),
     ],
     node: Annotated[
         Path | None,
         typer.Option(
             "--from",
-            help="A stopped node's directory. Adds what it alone still has, after the others are "
-            "lost; the profile is not used then.",
+            help="Directory of a stopped node to copy from, after the other nodes are lost. The "
+            "profile is not used.",
         ),
     ] = None,
     rate: Annotated[
-        float, typer.Option(min=0.1, help="How many MiB a second to copy at most.")
+        float, typer.Option(min=0.1, help="Maximum copy rate in MiB per second.")
     ] = 32.0,
     quorum: Annotated[
         int | None,
-        typer.Option(min=1, help="How many nodes must have signed the log. Default: a majority."),
+        typer.Option(
+            min=1, help="Number of nodes that must sign the copied log. Default: a majority."
+        ),
     ] = None,
 ) -> None:
     """Copy a running ledger's new log entries into DIRECTORY and verify them.
@@ -62,7 +67,9 @@ def backup(
         return
     with options.session() as opened:
         if opened.client.genesis is None:
-            raise ConfigurationError("The profile names no genesis, which has the nodes' keys.")
+            raise ConfigurationError(
+                "The profile has no genesis file, which is needed for the nodes' public keys."
+            )
         found = _open(directory, opened.client.genesis)
         before = found.contents
         try:
@@ -71,13 +78,14 @@ def backup(
             raise
         except LedgerForked as error:
             raise CommandFailed(
-                f"{_whole(found)}, and the ledger goes on without some of that: {error.details}"
+                f"{_whole(found)}, but the ledger's log no longer contains all of it: "
+                f"{error.details}"
             ) from error
         except (NodeError, OSError, TallystickError) as error:
             why = error.details if isinstance(error, TallystickError) else f"{reason_of(error)}."
             raise CommandFailed(f"{_whole(found)}, and no further: {why}") from error
     for complaint in complaints:
-        typer.echo(f"tallystick: another node had to help out: {complaint}", err=True)
+        typer.echo(f"tallystick: switched to another node: {complaint}", err=True)
     options.print(_report(found, found.contents.tree.size - before.tree.size))
 
 
@@ -116,11 +124,11 @@ def _open(directory: Path, genesis: Genesis) -> Backup:
         else:
             found = Backup.create(directory, genesis)
     except OSError as error:
-        raise CommandFailed(f"{directory} cannot be written: {error.strerror}.") from error
+        raise CommandFailed(f"Failed to write {directory}: {error.strerror}.") from error
     except BackupError as error:
-        raise CommandFailed(f"There is no whole back-up: {error}.") from error
+        raise CommandFailed(f"The backup is incomplete or corrupt: {error}.") from error
     if found.genesis.ledger_id != genesis.ledger_id:
-        raise CommandFailed(f"{directory} is a back-up of another ledger.")
+        raise CommandFailed(f"{directory} is a backup of another ledger.")
     return found
 
 
@@ -137,7 +145,7 @@ def _copy(client: Client, found: Backup, rate: float, quorum: int | None) -> lis
 
 def _whole(found: Backup) -> str:
     last = found.contents.next_sequence - 1
-    return f"The back-up is whole up to record {last:,}" if last else "The back-up is empty"
+    return (f"The backup is complete up to record {last:,}") if last else ("The backup is empty")
 
 
 def facts_of(found: Backup) -> tuple[dict[str, object], list[tuple[str, str]]]:
@@ -171,5 +179,5 @@ def _report(found: Backup, added: int) -> Report:
     data, facts = facts_of(found)
     came = f"{added:,} envelope{'' if added == 1 else 's'}" if added else "nothing"
     return Report(
-        {**data, "added": added}, f"{_whole(found)}; {came} came since the last run.", facts
+        {**data, "added": added}, f"{_whole(found)}; {came} added since the last run.", facts
     )

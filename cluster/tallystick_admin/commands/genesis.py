@@ -26,9 +26,9 @@ from tallystick_ledger.limits import KEY_BYTES
 from tallystick_ledger.proofs import checkpoints
 from tallystick_ledger.rules import NEWEST, Rules
 
-app = typer.Typer(no_args_is_help=True, help="Make the genesis file of a new ledger; show one.")
+app = typer.Typer(no_args_is_help=True, help="Create or show a ledger's genesis file.")
 
-_Json = Annotated[bool, typer.Option("--json", help="Print one JSON object.")]
+_Json = Annotated[bool, typer.Option("--json", help="Print the result as one JSON object.")]
 _GENESIS_FILE = "genesis.bin"
 _ORIGIN = "tallystick.local/ledger"
 
@@ -44,40 +44,43 @@ def new(
     path: Annotated[
         Path,
         typer.Argument(
-            help="The file to make, such as genesis.bin; with --template, the directory."
+            help="Genesis file to create, such as genesis.bin. With --template, the directory to "
+            "create."
         ),
     ],
     operator: Annotated[
         list[str] | None,
         typer.Option(
-            help="An operator: a key file, or a public key in hexadecimal. With --template and "
-            "without --node, beside the one that is made."
+            help="Operator's key file or hex public key. Repeatable. With --template and no "
+            "--node, these are added to the generated operator."
         ),
     ] = None,
     node: Annotated[
         list[str] | None,
         typer.Option(
-            help="A node: RAFT_ID:TRANSPORT_IDENTITY:LEDGER_KEY:COSIGNER_KEY, "
-            "as `tallystick node keys` prints it."
+            help="Initial node, as RAFT_ID:TRANSPORT_IDENTITY:LEDGER_KEY:COSIGNER_KEY from "
+            "`tallystick node keys`. Repeatable."
         ),
     ] = None,
     template: Annotated[
         Template | None,
         typer.Option(
-            help="Also write a plan, for `tallystick marketplace set-up`. Without --node, prepare "
-            "three nodes on this machine, for `tallystick cluster up`."
+            help="Template of a plan file to write for `tallystick marketplace set-up`. Without "
+            "--node, also prepares three local nodes for `tallystick cluster up`."
         ),
     ] = None,
-    origin: Annotated[str, typer.Option(help="The ledger's public name: a-z 0-9 . - /")] = _ORIGIN,
+    origin: Annotated[
+        str, typer.Option(help="Public name of the ledger, using the characters a-z 0-9 . - /")
+    ] = _ORIGIN,
     quorum: Annotated[
         int,
         typer.Option(
-            help="How many operators have to sign what concerns the ledger itself: new operators, "
-            "their keys, AUDIT keys, time zones, newer rules."
+            help="Number of operators that must sign ledger-wide changes: new operators and "
+            "their keys, AUDIT keys, time zones and rules upgrades."
         ),
     ] = 1,
     max_lifetime_s: Annotated[
-        int, typer.Option(help="Longest validity of an envelope.")
+        int, typer.Option(help="Maximum time for which a signed envelope stays valid, in seconds.")
     ] = DEFAULT_LIFETIME_S,
     reference_days: ReferenceDaysOption = None,
     rules: RulesOption = None,
@@ -110,7 +113,7 @@ def new(
 
 @app.command()
 def show(
-    path: Annotated[Path, typer.Argument(help="A genesis file.")], as_json: _Json = False
+    path: Annotated[Path, typer.Argument(help="Genesis file to show.")], as_json: _Json = False
 ) -> None:
     """Show the contents of a genesis file and its ledger ID."""
     _report(path, read_genesis(path)).print(as_json=as_json)
@@ -118,7 +121,7 @@ def show(
 
 @app.command()
 def policy(
-    path: Annotated[Path, typer.Argument(help="A genesis file.")],
+    path: Annotated[Path, typer.Argument(help="Genesis file of the ledger.")],
     quorum: Annotated[
         int | None, typer.Option(min=1, help="Number of nodes that must cosign. Default: all.")
     ] = None,
@@ -127,7 +130,7 @@ def policy(
     genesis = read_genesis(path)
     count = len(Membership.from_genesis(genesis).members)
     if quorum is not None and quorum > count:
-        raise InvalidArgument(f"The ledger has {count} nodes.")
+        raise InvalidArgument(f"--quorum is too large: the ledger has {count} nodes.")
     typer.echo(checkpoints.policy(genesis, quorum), nl=False)
 
 
@@ -180,11 +183,13 @@ def _decide(genesis: Genesis) -> str:
 
 def _make(terms: Terms, nodes: Sequence[str]) -> Genesis:
     if not nodes or not terms.operators:
-        raise InvalidArgument("A genesis has operators and nodes.", advice="See --help.")
+        raise InvalidArgument(
+            "A genesis requires at least one --operator and one --node.", advice="See --help."
+        )
     try:
         return terms.genesis(os.urandom(32), [_node(each) for each in nodes])
     except LedgerError as error:
-        raise InvalidArgument(f"This does not make a genesis: {error}.") from error
+        raise InvalidArgument(f"Invalid genesis: {error}.") from error
 
 
 def _make_cluster(directory: Path, terms: Terms) -> Genesis:
@@ -199,7 +204,8 @@ def _make_cluster(directory: Path, terms: Terms) -> Genesis:
 def _require_new(path: Path) -> None:
     if path.exists():
         raise ConfigurationError(
-            f"{path} exists already.", advice="A ledger has one plan: choose another directory."
+            f"{path} already exists.",
+            advice="Choose another directory, so that the existing plan is not overwritten.",
         )
 
 
@@ -209,10 +215,11 @@ def _write(path: Path, content: bytes) -> None:
             file.write(content)
     except FileExistsError as error:
         raise ConfigurationError(
-            f"{path} exists already.", advice="A ledger has one genesis: choose another name."
+            f"{path} already exists.",
+            advice="Choose another name, so that the existing genesis is not overwritten.",
         ) from error
     except OSError as error:
-        raise CommandFailed(f"{path} cannot be written: {error.strerror}.") from error
+        raise CommandFailed(f"Failed to write {path}: {error.strerror}.") from error
 
 
 def _operator(text: str) -> PublicKey:
@@ -236,6 +243,6 @@ def _node(text: str) -> GenesisNode:
         )
     except ValueError as error:
         raise InvalidArgument(
-            f"{text!r} is not the line of a node: {error}.",
-            advice="Take the line that `tallystick node keys` printed.",
+            f"Invalid --node value {text!r}: {error}.",
+            advice="Use the line printed by `tallystick node keys`.",
         ) from error

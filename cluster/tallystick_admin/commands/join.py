@@ -59,13 +59,13 @@ _NODE_NAME = re.compile(r"node-[0-9]+")
 
 def invite(
     options: Options,
-    file: Annotated[Path, typer.Argument(help="The invitation to write. Nothing in it is secret.")],
+    file: Annotated[Path, typer.Argument(help="Invitation file to write. It contains no secrets.")],
     raft_id: Annotated[
         int | None,
         typer.Option(
             min=1,
             max=MAX_RAFT_ID,
-            help="The new node's Raft id. Default: the next one that no node ever had.",
+            help="Raft ID of the new node. Default: the next ID that has never been used.",
         ),
     ] = None,
 ) -> None:
@@ -78,7 +78,7 @@ def invite(
         genesis, authorities, membership = ledger_of(options, opened)
         wanted = raft_id or max(membership.known) + 1
         if wanted in membership.known:
-            raise JoiningError(f"the ledger has or had a node {wanted}, and no number counts twice")
+            raise JoiningError(f"Raft ID {wanted} is or was in use, and IDs cannot be reused")
         until_ns = time.time_ns() + VALID_NS
         invitation = JoinFile(genesis, wanted, until_ns, membership.rows, authorities)
         write_text(file, invitation.text, replace=False)
@@ -90,16 +90,20 @@ def invite(
 
 
 def join(
-    invitation: Annotated[Path, typer.Argument(help="The file that an operator sent.")],
-    directory: Annotated[Path, typer.Argument(help="Of the new node: empty, or missing.")],
+    invitation: Annotated[Path, typer.Argument(help="Invitation file received from an operator.")],
+    directory: Annotated[
+        Path, typer.Argument(help="Directory for the new node. It must be empty or missing.")
+    ],
     host: Annotated[
         str,
         typer.Option(
-            help="Where the others and clients reach this node: node4.example.org or "
-            "HOST:CLIENT_PORT:PEER_PORT.",
+            help="Address at which other nodes and clients reach this node: a host such as "
+            "node4.example.org, or HOST:CLIENT_PORT:PEER_PORT.",
         ),
     ],
-    as_json: Annotated[bool, typer.Option("--json", help="Print one JSON object.")] = False,
+    as_json: Annotated[
+        bool, typer.Option("--json", help="Print the result as one JSON object.")
+    ] = False,
 ) -> None:
     """Create a new node, with its own keys, from an invitation to a running ledger.
 
@@ -109,21 +113,25 @@ def join(
     with command_errors(invitation):
         found, place = _read(invitation), read_place(host)
         if place is None:
-            raise InvalidArgument(f"{host!r} is no address.", advice="Write node4.example.org.")
+            raise InvalidArgument(
+                f"Invalid host: {host!r}.",
+                advice="Expected a host name such as node4.example.org, or "
+                "HOST:CLIENT_PORT:PEER_PORT.",
+            )
         if found.order:
             raise JoiningError(
-                f"somebody has joined with this as node {found.raft_id} already: ask an operator "
-                "for an invitation of your own"
+                f"this invitation was already used to join as node {found.raft_id}: ask an "
+                "operator for a new invitation"
             )
         if directory.exists() and any(directory.iterdir()):
-            raise JoiningError(f"{directory} is not empty: each node has a directory of its own")
+            raise JoiningError(f"{directory} is not empty: each node needs its own directory")
         answer = _make(found, directory, place)
         kept = keep(directory)
     path = directory / JOINING_FILE
     Report(
         {"raft_id": found.raft_id, "file": str(path), "fingerprint": answer.fingerprint},
-        f"Send {path} to an operator, and tell the fingerprint by another way, such as by "
-        "telephone. Put the file that comes back in its place, and start the node.",
+        f"Send {path} to an operator, and share the fingerprint over a separate channel, such as "
+        "by telephone. Replace the file with the one that you get back, and start the node.",
         [("ledger", found.genesis.ledger_id.hex()), ("fingerprint", answer.fingerprint)],
     ).print(as_json=as_json)
     if not as_json:
@@ -132,18 +140,31 @@ def join(
 
 def admit(
     options: Options,
-    file: Annotated[Path, typer.Argument(help="What `tallystick node join` or `rekey` wrote.")],
+    file: Annotated[
+        Path,
+        typer.Argument(
+            help="Join file written by `tallystick node join` or `tallystick node rekey`."
+        ),
+    ],
     fingerprint: Annotated[
         str,
-        typer.Argument(help=f"As the node's provider told it: {FEWEST_DIGITS} digits or more."),
+        typer.Argument(
+            help="Fingerprint of the join file, obtained separately from the node's "
+            f"administrator. At least {FEWEST_DIGITS} digits."
+        ),
     ],
     authority: Annotated[
         Path | None,
-        typer.Option(help="Directory of the ledger's TLS authority. Default: beside the profile."),
+        typer.Option(
+            help="Directory of the ledger's certificate authority. Default: next to the profile."
+        ),
     ] = None,
     rekey: Annotated[
         int | None,
-        typer.Option(help="The node that gets new keys, if it belongs to the ledger already."),
+        typer.Option(
+            help="Raft ID of the existing node whose keys are being replaced. Omit it for a new "
+            "node."
+        ),
     ] = None,
 ) -> None:
     """Approve a new node, or a node's new keys, as an operator.
@@ -159,7 +180,7 @@ def admit(
     signed = once_signed(missing, f"Node {found.raft_id} {done}.")
     options.report(
         {"raft_id": found.raft_id, "addresses": addresses, "missing_signatures": missing},
-        f"{signed} Send {file} back to its provider.",
+        f"{signed} Send {file} back to the node's administrator.",
     )
 
 
@@ -169,7 +190,9 @@ def remove(
     """Permanently remove a node from the cluster. The node then shuts itself down."""
     with options.session(sends=True) as opened:
         receipt = opened.client.send(Node(NodeOperation.REMOVE, raft_id))
-    options.signed(receipt, f"Node {raft_id} leaves the ledger, and then ends.", raft_id=raft_id)
+    options.signed(
+        receipt, f"Node {raft_id} leaves the ledger, and then shuts down.", raft_id=raft_id
+    )
 
 
 def sign(
@@ -199,7 +222,7 @@ def sign(
         found = _read(file)
         genesis, authorities, membership = ledger_of(options, opened)
         if found.genesis != genesis:
-            raise JoiningError(f"it is for another ledger, {found.genesis.ledger_id.hex()}")
+            raise JoiningError(f"the file is for another ledger, {found.genesis.ledger_id.hex()}")
         found = replace(found, nodes=membership.rows)
         _check(found, fingerprint, membership, rekey)
         certificate = _certify(
@@ -267,27 +290,33 @@ def _check(
     details, typed = joining.details, fingerprint.strip().lower()
     if len(typed) < FEWEST_DIGITS or not joining.fingerprint.startswith(typed):
         raise JoiningError(
-            "that is not its fingerprint. Somebody may have changed the file on its way: have the "
-            f"provider tell you at least {FEWEST_DIGITS} digits"
+            "the fingerprint does not match. The file may have been altered in transit: get at "
+            f"least {FEWEST_DIGITS} digits from the node's administrator"
         )
     try:
         is_same = transport_identity(joining.certificate) == details.keys.transport_identity
     except ValueError as error:
-        raise JoiningError("its certificate is damaged") from error
+        raise JoiningError("the certificate in the file is corrupt") from error
     if not is_same:
-        raise JoiningError("its certificate is for another key than its order")
+        raise JoiningError(
+            "the certificate in the file does not match the key in its membership record"
+        )
     if rekey != (None if joining.is_new else joining.raft_id):
         what = "is for a new node" if joining.is_new else f"gives node {joining.raft_id} other keys"
-        raise JoiningError(f"it {what}. Sign it only for the provider of that node (--rekey)")
+        raise JoiningError(
+            f"the file {what}, which does not match --rekey. Sign it only if it came from that "
+            "node's administrator"
+        )
     known = membership.known.get(joining.raft_id)
     if known is None and not joining.is_new:
-        raise JoiningError(f"the ledger has no node {joining.raft_id}")
+        raise JoiningError(f"node {joining.raft_id} is not a member of the ledger")
     if known is not None and joining.is_new and known.ledger_key != details.keys.ledger_key:
         raise JoiningError(
-            f"another node has joined as node {joining.raft_id}: invite this one once more"
+            f"another node has already joined as node {joining.raft_id}: send this one a new "
+            "invitation"
         )
     if joining.raft_id in membership.gone:
-        raise JoiningError(f"node {joining.raft_id} has left the ledger, and none comes back")
+        raise JoiningError(f"node {joining.raft_id} has left the ledger and cannot rejoin")
     others = " ".join(each.addresses for each in membership.peers(joining.raft_id).values())
     taken = set(map(host_of, others.split()))
     for each in details.addresses.split(" "):
@@ -297,7 +326,8 @@ def _check(
         is_odd = read_place(each.rpartition(":")[0]) is None  # such as *.example.org
         if is_name or is_odd or (host in taken and not is_loopback(host)):
             raise JoiningError(
-                f"it wants a certificate for {host}, with which it could pass for another node"
+                f"the file requests a certificate for {host}, which would let the node "
+                "impersonate another node"
             )
 
 
@@ -309,8 +339,10 @@ def _certify(joining: JoinFile, directory: Path, authorities: bytes) -> bytes:
         return joining.certificate
     if not (directory / pki.CA_KEY_FILE).exists():
         raise ConfigurationError(
-            f"{directory} has no TLS authority, and the node needs a certificate of it.",
-            advice="Name its directory with --authority, or have the operator begin who has it.",
+            f"No certificate authority found in {directory}, but the node needs a certificate "
+            "from it.",
+            advice="Pass the CA directory with --authority, or ask the operator who holds the CA "
+            "key to sign first.",
         )
     names = tuple(map(host_of, joining.details.addresses.split(" ")))
     try:
@@ -345,8 +377,9 @@ def ledger_of(options: Options, opened: Session) -> tuple[Genesis, bytes, Member
     genesis, authorities = opened.client.genesis, load_profile(options.profile).trusted()
     if genesis is None or authorities is None:
         raise ConfigurationError(
-            "The profile names no genesis file or no TLS authority, which the new node needs.",
-            advice="Add the lines genesis and ca.",
+            "The profile lacks a genesis file or a TLS certificate authority, and both are "
+            "required.",
+            advice="Add the `genesis` and `ca` settings to the profile.",
         )
     membership = agreed_membership(genesis, authorities, opened.client.endpoints, to_change=True)
     require_proof(opened.client, membership)

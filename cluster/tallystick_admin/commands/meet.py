@@ -21,7 +21,7 @@ from tallystick_node.peers.identity import NODES_FILE, NodeIdentity
 
 def meet(
     options: Options,
-    directory: Annotated[Path, typer.Argument(help="The directory of a stopped node.")],
+    directory: Annotated[Path, typer.Argument(help="Directory of the stopped node.")],
 ) -> None:
     """Give a stopped node the current membership, if all its known peers are gone."""
     with command_errors(directory), options.session() as opened:

@@ -45,12 +45,14 @@ from tallystick_node.peers.identity import (
 )
 from tallystick_node.process import run_node
 
-app = typer.Typer(no_args_is_help=True, help="Prepare, run and repair a node.")
+app = typer.Typer(no_args_is_help=True, help="Set up, run and repair a node.")
 
-_Json = Annotated[bool, typer.Option("--json", help="Print one JSON object.")]
-_Directory = Annotated[Path, typer.Argument(help="The node's directory.")]
-_RaftId = Annotated[int, typer.Option("--raft-id", min=1, max=65_535, help="The node's Raft id.")]
-_NO_NEW_NODES = "Others join later, with an invitation: `tallystick node join`."
+_Json = Annotated[bool, typer.Option("--json", help="Print the result as one JSON object.")]
+_Directory = Annotated[Path, typer.Argument(help="Data directory of the node.")]
+_RaftId = Annotated[int, typer.Option("--raft-id", min=1, max=65_535, help="Raft ID of the node.")]
+_NO_NEW_NODES = (
+    "A node that is not in the genesis joins with an invitation: `tallystick node join`."
+)
 # Maximum number of repaired entries to list individually.
 _SHOWN = 10
 
@@ -60,11 +62,17 @@ def keys(
     directory: _Directory,
     raft_id: _RaftId,
     authority: Annotated[
-        Path, typer.Option(help="Directory of the cluster's TLS authority; created if it is empty.")
+        Path,
+        typer.Option(
+            help="Directory of the cluster's certificate authority. If it is empty, a new CA is "
+            "created."
+        ),
     ],
     host: Annotated[
         list[str] | None,
-        typer.Option(help="The node's host names and addresses, for its certificate."),
+        typer.Option(
+            help="Host name or IP address to include in the node's certificate. Repeatable."
+        ),
     ] = None,
     as_json: _Json = False,
 ) -> None:
@@ -82,12 +90,12 @@ def keys(
         kept = keep(directory)
     except FileExistsError as error:
         raise CommandFailed(
-            f"The node has keys already: {error.filename}.",
-            advice="For a new certificate of the same key use `tallystick node renew`, for new "
-            "keys `tallystick node rekey`.",
+            f"The node already has keys: {error.filename}.",
+            advice="Use `tallystick node renew` to renew the certificate, or `tallystick node "
+            "rekey` to replace the keys.",
         ) from error
     except (OSError, ValueError) as error:
-        raise CommandFailed(f"The keys cannot be made: {reason_of(error)}.") from error
+        raise CommandFailed(f"Failed to create the keys: {reason_of(error)}.") from error
     parts = (credentials.transport_identity, ledger_key, cosigner_key)
     line = ":".join([str(raft_id), *(part.hex() for part in parts)])
     Report({"raft_id": raft_id, "node": line, "kept": str(kept)}, line).print(as_json=as_json)
@@ -98,12 +106,17 @@ def keys(
 @app.command()
 def renew(
     nodes: Annotated[
-        list[Path], typer.Argument(help="Directories of nodes, or their files identity/node.pem.")
+        list[Path], typer.Argument(help="Node directories, or their identity/node.pem files.")
     ],
-    authority: Annotated[Path, typer.Option(help="Directory of the cluster's TLS authority.")],
+    authority: Annotated[
+        Path, typer.Option(help="Directory of the cluster's certificate authority.")
+    ],
     host: Annotated[
         list[str] | None,
-        typer.Option(help="The node's host names and addresses. Default: those it has."),
+        typer.Option(
+            help="Host name or IP address to include in the certificate. Repeatable. Default: "
+            "the current ones."
+        ),
     ] = None,
     as_json: _Json = False,
 ) -> None:
@@ -112,7 +125,9 @@ def renew(
     A running node reloads the new file automatically.
     """
     if host and len(nodes) > 1:
-        raise InvalidArgument("--host is for one node.", advice="Renew each node by itself.")
+        raise InvalidArgument(
+            "--host cannot be used with multiple nodes.", advice="Renew each node separately."
+        )
     names = [*pki.DEFAULT_NAMES, *host] if host else None
     renewed = {}
     for node in nodes:
@@ -129,7 +144,7 @@ def renew(
         except OSError as error:
             raise CommandFailed(f"{reason_of(error)}.") from error
         except ValueError as error:
-            raise CommandFailed(f"{path} cannot be renewed: {error}.") from error
+            raise CommandFailed(f"Failed to renew {path}: {error}.") from error
         renewed[str(path)] = pki.expires_on(certificate).isoformat()
     Report(
         {"certificates": [{"file": path, "expires": day} for path, day in renewed.items()]},
@@ -142,12 +157,13 @@ def renew(
 def init(
     directory: _Directory,
     raft_id: _RaftId,
-    genesis: Annotated[Path, typer.Option(help="The ledger's genesis file.")],
+    genesis: Annotated[Path, typer.Option(help="Genesis file of the ledger.")],
     host: Annotated[
         list[str] | None,
         typer.Option(
-            help="Address of each node of the genesis, including this one: 1=node1.example.org or "
-            "1=HOST:CLIENT_PORT:PEER_PORT. Writes node.toml.",
+            help="Address of a node in the genesis, as 1=node1.example.org or "
+            "1=HOST:CLIENT_PORT:PEER_PORT. Repeat it for every node, including this one, to "
+            "generate node.toml.",
             metavar="RAFT_ID=HOST",
         ),
     ] = None,
@@ -159,14 +175,14 @@ def init(
         places = read_places(host, _nodes_of(content)) if host else {}
         text = settings(raft_id, places) if raft_id in places else ""
         if text and (directory / CONFIG_FILE).exists():
-            raise CommandFailed(f"{directory / CONFIG_FILE} exists already.")
+            raise CommandFailed(f"{directory / CONFIG_FILE} already exists.")
         incarnation = initialise(directory, content, raft_id)
         if text:
             write_text(directory / CONFIG_FILE, text, replace=False)
         keep(directory)
     except NodeError as error:
         is_new = raft_id not in (_nodes_of(content) or [raft_id])
-        advice = _NO_NEW_NODES if is_new else "A node directory is made once."
+        advice = _NO_NEW_NODES if is_new else ("A node directory can be initialised only once.")
         raise CommandFailed(f"{error}.", advice=advice) from error
     except OSError as error:
         raise CommandFailed(f"{reason_of(error)}.") from error
@@ -216,12 +232,10 @@ def repair_log(directory: _Directory, as_json: _Json = False) -> None:
         identity = NodeIdentity.load(directory, config.raft_id)
         repaired = asyncio.run(_repair(config, identity))
     except DamagedLogError as error:
-        advice = "Copy the directory before you try anything else."
+        advice = "Make a copy of the directory before you try anything else."
         raise CommandFailed(f"{error}.", advice=advice) from error
     except NodeError as error:
-        raise CommandFailed(
-            f"{error}.", advice="Give the directory of a node that is stopped."
-        ) from error
+        raise CommandFailed(f"{error}.", advice="Pass the directory of a stopped node.") from error
     put_back = [{"index": index, "from": peer} for index, peer in repaired.put_back.items()]
     Report(
         {"raft_id": repaired.raft_id, "entries": repaired.entries, "put_back": put_back},
@@ -235,7 +249,7 @@ def repair_log(directory: _Directory, as_json: _Json = False) -> None:
 def export(
     directory: _Directory,
     file: Annotated[
-        Path, typer.Argument(help="The file to write. It has the whole ledger, unencrypted.")
+        Path, typer.Argument(help="File to write. It will contain the entire ledger, unencrypted.")
     ],
     as_json: _Json = False,
 ) -> None:
@@ -244,11 +258,9 @@ def export(
         with open_store(directory) as store:
             blocks = write_log(NodeBlocks(store), file)
     except NodeError as error:
-        raise CommandFailed(
-            f"{error}.", advice="Give the directory of a node that is stopped."
-        ) from error
+        raise CommandFailed(f"{error}.", advice="Pass the directory of a stopped node.") from error
     except OSError as error:
-        raise CommandFailed(f"{file} cannot be written: {error.strerror}.") from error
+        raise CommandFailed(f"Failed to write {file}: {error.strerror}.") from error
     size = file.stat().st_size
     Report(
         {"file": str(file), "blocks": blocks, "bytes": size},

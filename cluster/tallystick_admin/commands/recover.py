@@ -41,21 +41,30 @@ if TYPE_CHECKING:
 
 RECOVERY_FILE: Final = "recovery.txt"
 
-_Json = Annotated[bool, typer.Option("--json", help="Print one JSON object.")]
+_Json = Annotated[bool, typer.Option("--json", help="Print the result as one JSON object.")]
 _Key = Annotated[
-    Path | None, typer.Option("--key", help="An operator's key file, to sign with at once.")
+    Path | None,
+    typer.Option("--key", help="Operator key file with which to approve the recovery immediately."),
 ]
 
 
 def recover(
-    directory: Annotated[Path, typer.Argument(help="The node's directory: empty, or missing.")],
+    directory: Annotated[
+        Path, typer.Argument(help="Directory for the recovered node. It must be empty or missing.")
+    ],
     kept: Annotated[
         Path | None,
-        typer.Option("--keep", help="The copy of its keys. Default: keep/ beside the directory."),
+        typer.Option(
+            "--keep",
+            help="Directory with the node's key backup. Default: keep/ next to the node's "
+            "directory.",
+        ),
     ] = None,
     lost: Annotated[
         list[int] | None,
-        typer.Option("--lost", min=1, help="Another node that is lost, too. Repeatable."),
+        typer.Option(
+            "--lost", min=1, help="Raft ID of another node that is also lost. Repeatable."
+        ),
     ] = None,
     key: _Key = None,
     as_json: _Json = False,
@@ -69,8 +78,8 @@ def recover(
     copy = kept or keep_of(directory)
     if not any((each / IDENTITY_DIRECTORY).exists() for each in (directory, copy)):
         raise CommandFailed(
-            f"There is no copy of the node's keys in {copy}.",
-            advice="Name it with --keep. Without its keys a node cannot come back.",
+            f"Key backup not found in {copy}.",
+            advice="Pass its directory with --keep. A node cannot be recovered without its keys.",
         )
     layout = ClusterLayout.around(directory)
     try:
@@ -92,8 +101,8 @@ def recover(
             found = _catch_up(layout, config.raft_id)
     except AlreadyInitialisedError as error:
         advice = (
-            "Start it, or try `tallystick node repair`. If it is lost for good, move its directory "
-            "away first, and never start that again."
+            "Start the node, or try `tallystick node repair`. If its data is unrecoverable, move "
+            "the directory elsewhere first, and never start that copy again."
         )
         raise CommandFailed(f"{error}.", advice=advice) from error
     seconds = time.monotonic() - began_s
@@ -111,8 +120,10 @@ def recover(
 
 
 def approve(
-    file: Annotated[Path, typer.Argument(help="What `tallystick node recover` wrote.")],
-    key: Annotated[Path, typer.Option("--key", help="The operator's key file.")],
+    file: Annotated[
+        Path, typer.Argument(help="Recovery file written by `tallystick node recover`.")
+    ],
+    key: Annotated[Path, typer.Option("--key", help="Operator key file to sign with.")],
     as_json: _Json = False,
 ) -> None:
     """Approve the recovery of a node that lost its data, as an operator."""
@@ -120,7 +131,7 @@ def approve(
     try:
         write_text(file, signed.text)
     except OSError as error:
-        raise CommandFailed(f"{file} cannot be written: {error.strerror}.") from error
+        raise CommandFailed(f"Failed to write {file}: {error.strerror}.") from error
     recovery = signed.recovery
     Report(
         {
@@ -128,8 +139,8 @@ def approve(
             "ledger_id": recovery.ledger_id.hex(),
             "signatures": len(signed.signatures),
         },
-        f"Signed: node {recovery.raft_id} of ledger {recovery.ledger_id.hex()} starts anew. What "
-        "its lost directory had does not count any more.",
+        f"Signed: node {recovery.raft_id} of ledger {recovery.ledger_id.hex()} may restart with "
+        "an empty directory. Its lost directory is no longer valid.",
     ).print(as_json=as_json)
 
 

@@ -32,8 +32,10 @@ _TAKEN_WITHIN_S: Final = 60.0
 
 
 def rekey(
-    directory: Annotated[Path, typer.Argument(help="The node's directory.")],
-    as_json: Annotated[bool, typer.Option("--json", help="Print one JSON object.")] = False,
+    directory: Annotated[Path, typer.Argument(help="Data directory of the node.")],
+    as_json: Annotated[
+        bool, typer.Option("--json", help="Print the result as one JSON object.")
+    ] = False,
 ) -> None:
     """Replace a node's keys, for example after a compromise. The node can stay running.
 
@@ -47,15 +49,17 @@ def rekey(
             operator = Options(profile=layout.directory)
             _, missing = sign(operator, path, file.fingerprint, rekey=file.raft_id)
             if missing:
-                raise JoiningError("more operators have to sign: `tallystick proposal list`")
+                raise JoiningError(
+                    "more operators must sign the key change: see `tallystick proposal list`"
+                )
             is_running = _await(layout, file.raft_id, path)
             done = "has new keys" if is_running else "takes its new keys when it starts"
             Report({"raft_id": file.raft_id}, f"Node {file.raft_id} {done}.").print(as_json=as_json)
             return
     Report(
         {"raft_id": file.raft_id, "file": str(path), "fingerprint": file.fingerprint},
-        f"Send {path} to an operator, and tell the fingerprint by another way, such as by "
-        "telephone. Put the file that comes back in its place; the node does the rest.",
+        f"Send {path} to an operator, and share the fingerprint over a separate channel, such as "
+        "by telephone. Replace the file with the one that you get back; the node does the rest.",
         [("fingerprint", file.fingerprint)],
     ).print(as_json=as_json)
 
@@ -91,6 +95,6 @@ def _await(layout: ClusterLayout, raft_id: int, path: Path) -> bool:
         if process_of(layout, raft_id) is None:
             return False
         if time.monotonic() > deadline_s:
-            raise NotReadyError(f"node {raft_id} has not taken its new keys yet")
+            raise NotReadyError(f"timed out waiting for node {raft_id} to switch to its new keys")
         time.sleep(POLL_S)
     return wait_answer(layout, raft_id)

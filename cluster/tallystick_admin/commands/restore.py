@@ -49,51 +49,59 @@ from tallystick_node.launch import processor_count
 _ANSWER_WITHIN_S: Final = 2.0
 _SECOND_NS: Final = 1_000_000_000
 
-app = typer.Typer(help="Check a back-up; let a ledger go on from it.")
+app = typer.Typer(help="Verify a backup, or restore the ledger from it.")
 
 
 @app.command()
 def restore(
     options: Options,
-    directory: Annotated[Path, typer.Argument(help="The back-up.", metavar="BACKUP")],
+    directory: Annotated[Path, typer.Argument(help="Backup directory.", metavar="BACKUP")],
     nodes: Annotated[
         list[Path] | None,
         typer.Argument(
-            help="Directories that become nodes. Their keys are in them, or in `keep` beside them.",
+            help="Node directories to rebuild. Each must contain its keys, or have them in "
+            "`keep` next to it.",
             metavar="[NODE]...",
         ),
     ] = None,
     signed: Annotated[
         list[Path] | None,
-        typer.Option(help="Receipts and checkpoints that people kept: what is missing of them?"),
+        typer.Option(
+            help="Saved receipt or checkpoint file, to check whether the backup contains its "
+            "records. Repeatable."
+        ),
     ] = None,
     members: Annotated[
         Path | None,
         typer.Option(
-            help="Who the nodes were that signed these: a file of `tallystick members save`. "
-            "Default: the back-up's."
+            help="Members file from `tallystick members save`, for checking the --signed files. "
+            "Default: the one in the backup."
         ),
     ] = None,
     decide: Annotated[
         bool,
         typer.Option(
             "--decide",
-            help="Sign, as an operator, that the ledger goes on from here without the rest.",
+            help="Sign, as an operator, the decision to continue the ledger from this backup and "
+            "discard all later records.",
         ),
     ] = False,
     ended: Annotated[
         list[Path] | None,
         typer.Option(
-            help="The directory of a stopped node. If you name all nodes, nothing can be missing, "
-            "and nobody has to decide; they will not start again."
+            help="Directory of a stopped node to retire permanently. If you pass all nodes, no "
+            "records can be lost and --decide is not needed."
         ),
     ] = None,
     genesis: Annotated[
         Path | None,
-        typer.Option(help="The genesis, from a source that you trust. Default: the back-up's."),
+        typer.Option(help="Trusted genesis file. Default: the one in the backup."),
     ] = None,
     yes: Annotated[
-        bool, typer.Option("--yes", "-y", help="Do not ask before the rest is given up.")
+        bool,
+        typer.Option(
+            "--yes", "-y", help="Skip the confirmation prompt before discarding later records."
+        ),
     ] = False,
 ) -> None:
     """Verify a backup and report missing records, or restore the ledger from it.
@@ -143,11 +151,11 @@ def _check(found: Backup, genesis: Genesis, shown: Sequence[Signed]) -> Audited:
     size = found.contents.tree.size
     endorsed = found.signed(genesis)
     if endorsed is None:
-        raise InvalidArgument("This back-up is empty.")
+        raise InvalidArgument("This backup is empty.")
     roots = roots_of([each for each in shown if each.size <= size])
     roots = {size: endorsed.checkpoint.root} | roots
     total = sum(part.size_bytes for part in found.contents.parts)
-    with progress("reading the back-up") as advance, found.log() as joined:
+    with progress("reading the backup") as advance, found.log() as joined:
         found.read_back()
         return audit(
             genesis,
@@ -183,7 +191,7 @@ def _state(found: Backup, notes: Sequence[Note], audited: Audited) -> str:
     """Describes the state of the restore decision and the next step."""
     last = found.contents.next_sequence - 1
     if not notes or not _is_here(found, notes[-1]):
-        return f"The back-up is whole up to record {last:,}. Nothing was restored."
+        return f"The backup is complete up to record {last:,}. Nothing was restored."
     if awaited := _awaited(found, notes[-1], audited):
         return f"{awaited}: `tallystick restore {found.directory} --decide`."
     return f"It is decided: the ledger goes on after record {last:,}."
@@ -196,7 +204,7 @@ def _awaited(found: Backup, note: Note, audited: Audited) -> str:
         found.contents.membership(found.genesis),
     )
     lacking = decision.lacking(audited.operators.__contains__, audited.operator_quorum, membership)
-    return f"To decide that takes {counted(lacking, 'more operator')}" if lacking else ""
+    return (f"The restore decision needs {counted(lacking, 'more operator')}") if lacking else ""
 
 
 def _is_here(found: Backup, note: Note) -> bool:
@@ -241,8 +249,8 @@ def _confirm(
     last = found.contents.next_sequence - 1
     if as_json or not (sys.stdin.isatty() and sys.stdout.isatty()):
         raise InvalidArgument(
-            f"Everything after record {last:,} would be given up for good.",
-            advice="If that is what you want, add --yes.",
+            f"Restoring would permanently discard everything after record {last:,}.",
+            advice="To confirm, add --yes.",
         )
     for label, value in facts:
         typer.echo(f"{label}  {value}", err=True)
@@ -284,12 +292,12 @@ def _operator(
     """
     path = None if options.key is None else find_key(options.key, options.profile)
     if path is None:
-        raise ConfigurationError("An operator has to sign that.", advice="Name the key: -k FILE.")
+        raise ConfigurationError(
+            "--decide requires an operator's key.", advice="Pass the key with -k FILE."
+        )
     operator = read_key_file(path).key
     if operator.public_key not in operators:
-        raise InvalidArgument(
-            f"{path} is not the key of an operator that the genesis names, or it was revoked."
-        )
+        raise InvalidArgument(f"{path} is not an operator key of this ledger, or it was revoked.")
     _require_dead(found, operator, options.profile)
     return lambda text: restoration.sign(text, found.genesis, operator)
 
@@ -304,9 +312,9 @@ def _require_dead(found: Backup, key: SigningKey, profile: Path | None) -> None:
         return  # no profile, or no node is reachable
     if is_it and len(answering) >= Membership.from_genesis(found.genesis).majority:
         raise InvalidArgument(
-            f"{counted(len(answering), 'node')} of this ledger answer: it lives.",
-            advice="Bring back single nodes with `tallystick node recover`. To try a back-up out, "
-            "use another machine, without this profile.",
+            f"Cannot restore a running ledger: {counted(len(answering), 'node')} responded.",
+            advice="To recover individual nodes, use `tallystick node recover`. To test a "
+            "backup, use another machine without this profile.",
         )
 
 
@@ -317,20 +325,20 @@ def _require_decided(found: Backup, notes: Sequence[Note], audited: Audited) -> 
     """
     if not notes or not _is_here(found, notes[-1]):
         raise InvalidArgument(
-            "Nobody has decided that the ledger goes on from this back-up.",
-            advice="An operator does that: add --decide.",
+            "The operators have not signed a decision to restore the ledger from this backup.",
+            advice="An operator must run the command with --decide.",
         )
     if not _is_open(found, notes[-1]):
         raise InvalidArgument(
-            "This was decided more than three days ago. If the ledger has gone on since, these "
-            "nodes would lose that.",
-            advice="Bring back single nodes with `tallystick node recover`. If a majority is lost "
-            "again, decide again: add --decide.",
+            "The restore decision is more than three days old. If the ledger has advanced since, "
+            "these nodes would lose the newer records.",
+            advice="To recover individual nodes, use `tallystick node recover`. If a majority "
+            "was lost again, sign a new decision with --decide.",
         )
     if awaited := _awaited(found, notes[-1], audited):
         raise InvalidArgument(
-            f"{awaited}. Keys that were revoked do not count.",
-            advice="Send the back-up's file RESTORED to the next operator.",
+            f"{awaited}. Signatures by revoked keys do not count.",
+            advice="Send the backup's RESTORED file to the next operator.",
         )
 
 

@@ -42,9 +42,10 @@ WantedBy=multi-user.target
 
 
 def unit(
-    directory: Annotated[Path, typer.Argument(help="The node's directory.")],
+    directory: Annotated[Path, typer.Argument(help="Data directory of the node.")],
     user: Annotated[
-        str | None, typer.Option(help="Who runs the node. Default: the directory's owner.")
+        str | None,
+        typer.Option(help="System user that runs the node. Default: the directory's owner."),
     ] = None,
 ) -> None:
     """Print a systemd unit file that runs a node."""
@@ -54,7 +55,9 @@ def unit(
     except NodeError as error:
         raise CommandFailed(f"{error}.") from error
     except (KeyError, OSError) as error:
-        raise CommandFailed("The directory's owner has no name.", advice="Give --user.") from error
+        raise CommandFailed(
+            "Cannot determine the user name of the directory's owner.", advice="Give --user."
+        ) from error
     place = _quoted(directory.resolve())
     text = _UNIT.format(
         raft_id=config.raft_id,

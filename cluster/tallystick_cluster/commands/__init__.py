@@ -9,11 +9,14 @@ _HERE: Final = "tallystick_cluster.commands"
 COMMANDS: Final[Panels] = {
     "Start here": {
         "dev": Entry(
-            f"{_HERE}.dev:app", "Start a ledger with a paid model on it.", "cluster", is_first=True
+            f"{_HERE}.dev:app",
+            "Start a development ledger with a paid model.",
+            "cluster",
+            is_first=True,
         ),
         "cluster": Entry(
             f"{_HERE}.cluster:app",
-            "Start and stop a ledger on this machine.",
+            "Start and stop a local cluster.",
             "cluster",
             is_first=True,
         ),

@@ -34,7 +34,7 @@ from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.rules import NEWEST
 from tallystick_node.admin.key_backup import KEEP_DIRECTORY, advice, keep, keep_of
 
-app = typer.Typer(no_args_is_help=True, help="Start and stop a ledger on this machine.")
+app = typer.Typer(no_args_is_help=True, help="Start and stop a local cluster.")
 
 # Commands that lead from an empty ledger to a verifiable payment, which is record 7.
 FIRST_PAYMENT = (
@@ -47,28 +47,31 @@ FIRST_PAYMENT = (
     "verify 7.tlog-proof",
 )
 _NODES = 3
-_Json = Annotated[bool, typer.Option("--json", help="Print one JSON object.")]
+_Json = Annotated[bool, typer.Option("--json", help="Print the result as one JSON object.")]
 _Directory = Annotated[
     Path | None,
     typer.Option(
         "--dir",
         "-d",
         envvar="TALLYSTICK_CLUSTER",
-        help="The cluster's directory. Default: ./tallystick-cluster",
+        help="Directory of the local cluster. Default: ./tallystick-cluster",
     ),
 ]
-_Node = Annotated[int, typer.Option("--node", "-n", min=1, help="The node's Raft id.")]
+_Node = Annotated[int, typer.Option("--node", "-n", min=1, help="Raft ID of the node.")]
 
 
 @app.command()
 def up(
     nodes: Annotated[
-        int | None, typer.Option(min=1, max=9, help=f"Number of nodes. Default: {_NODES}.")
+        int | None,
+        typer.Option(min=1, max=9, help=f"Number of nodes in a new cluster. Default: {_NODES}."),
     ] = None,
     reference_days: ReferenceDaysOption = None,
     rules: RulesOption = None,
     directory: _Directory = None,
-    timeout_s: Annotated[float, typer.Option(help="How long to wait for a leader.")] = 60.0,
+    timeout_s: Annotated[
+        float, typer.Option(help="Seconds to wait for a leader to be elected.")
+    ] = 60.0,
     as_json: _Json = False,
 ) -> None:
     """Start a local cluster, creating it first if it does not exist.
@@ -116,8 +119,8 @@ def _require_same(where: Path, option: str, wanted: int | None, there: float) ->
     """Raises `InvalidArgument` if an option conflicts with the existing cluster."""
     if wanted not in {None, there}:
         raise InvalidArgument(
-            f"The cluster in {where} was made with {option} {there:g}, which cannot change.",
-            advice=f"Leave {option} out, or name another directory with --dir.",
+            f"The cluster in {where} was created with {option} {there:g}, which cannot be changed.",
+            advice=f"Omit {option}, or choose another directory with --dir.",
         )
 
 
@@ -126,9 +129,9 @@ def _next_steps(where: Path, *, is_new: bool) -> str:
 
     They work exactly as printed, from the current directory.
     """
-    title, steps = "To see what the nodes say:", ["status"]
+    title, steps = ("To see the nodes' status:"), ["status"]
     if (where / PLAN_FILE).exists():
-        title, steps = "To register what the plan says:", ["marketplace set-up"]
+        title, steps = ("To set up the marketplace from its plan:"), ["marketplace set-up"]
     elif is_new:
         title, steps = "A first payment, and the receipt that proves it:", list(FIRST_PAYMENT)
     program = "tallystick" if shutil.which("tallystick") else shlex.quote(sys.argv[0])
@@ -152,14 +155,17 @@ def make_cluster(directory: Path, nodes: int, terms: Terms) -> ClusterLayout:
             endpoints = tuple(layout.endpoints)
             write_profile(directory / FILE_NAME, endpoints=endpoints, key="keys/operator.key")
     except LedgerError as error:
-        raise InvalidArgument(f"This does not make a genesis: {error}.") from error
+        raise InvalidArgument(f"Invalid genesis: {error}.") from error
     return layout
 
 
 @app.command()
 def status(
     directory: _Directory = None,
-    digest: Annotated[bool, typer.Option("--digest", help="Compare the state digests.")] = False,
+    digest: Annotated[
+        bool,
+        typer.Option("--digest", help="Compare the nodes' state digests to detect divergence."),
+    ] = False,
     as_json: _Json = False,
 ) -> None:
     """Show the process and Raft state of each node in the local cluster.
@@ -184,12 +190,12 @@ def restart(
         bool,
         typer.Option(
             "--rolling/--at-once",
-            help="One node after another while payments go on, or all at the same time.",
+            help="Restart one node at a time without downtime, or all nodes at once.",
         ),
     ] = True,
     directory: _Directory = None,
     timeout_s: Annotated[
-        float, typer.Option(help="How long a node may take to come back and catch up.")
+        float, typer.Option(help="Seconds to wait for each node to restart and catch up.")
     ] = CATCH_UP_TIMEOUT_S,
     as_json: _Json = False,
 ) -> None:
@@ -270,7 +276,7 @@ def replace(node: _Node, directory: _Directory = None, as_json: _Json = False) -
     layout, began_s = _layout(directory), time.monotonic()
     with command_errors():
         if node not in [each.raft_id for each in layout.nodes]:
-            raise NodeStateError(f"there is no node {node} in {layout.directory}")
+            raise NodeStateError(f"node {node} not found in {layout.directory}")
         with progress("copying the log") as on_copied:
             changed = replace_node(layout, node, on_copied)
     raft_id, seconds = changed.nodes[-1].raft_id, time.monotonic() - began_s

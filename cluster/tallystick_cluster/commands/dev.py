@@ -20,7 +20,7 @@ from tallystick_cluster.layout import HOST, free_addresses
 from tallystick_cluster.ports import is_taken
 from tallystick_gateway.price_lists import read_prices
 
-app = typer.Typer(help="Start a ledger with a paid model on it, to develop with.")
+app = typer.Typer(help="Start a local development ledger with a paid model.")
 
 _WORDS: Final = """\
 {model} answers at {base_url}, and {customer} pays for it: {prices} for a million tokens.
@@ -55,25 +55,44 @@ print("\\n", part.tallystick)
 def dev(
     directory: Annotated[
         Path | None,
-        typer.Option("--dir", "-d", help="Where the ledger is kept. Default: ./tallystick-cluster"),
+        typer.Option(
+            "--dir", "-d", help="Directory for the ledger's data. Default: ./tallystick-cluster"
+        ),
     ] = None,
     upstream: Annotated[
         str,
-        typer.Option(help="Your model server's API, such as http://HOST:PORT/v1. Default: a toy."),
+        typer.Option(
+            help="Base URL of your model server, such as http://HOST:PORT/v1. Default: a "
+            "built-in demo model."
+        ),
     ] = "",
-    model: Annotated[str, typer.Option(help="The model's name there.")] = "",
+    model: Annotated[str, typer.Option(help="Name of the model on the --upstream server.")] = "",
     secret: Annotated[
-        str, typer.Option("--upstream-key", help="Environment variable with its API key.")
+        str,
+        typer.Option(
+            "--upstream-key",
+            help="Name of the environment variable that holds the --upstream server's API key.",
+        ),
     ] = "",
     prices: Annotated[
         Path | None,
-        typer.Option(help="Your price list, such as prices.csv: all its models are sold."),
+        typer.Option(
+            help="Price list file, such as prices.csv. The gateway sells every model in it."
+        ),
     ] = None,
     port: Annotated[
-        int, typer.Option(min=0, max=65_535, help="For clients; another one if it is taken.")
+        int,
+        typer.Option(
+            min=0,
+            max=65_535,
+            help="Port for the gateway to listen on. If it is in use, a free port is chosen.",
+        ),
     ] = 8080,
     as_json: Annotated[
-        bool, typer.Option("--json", help="Print one line: base_url, api_key, model and dir.")
+        bool,
+        typer.Option(
+            "--json", help="Print one line of JSON with base_url, api_key, model and dir."
+        ),
     ] = False,
 ) -> None:
     """Run a local development ledger with a paid model, until Ctrl-C.
@@ -81,7 +100,9 @@ def dev(
     Creates one node, a seller, a customer with 100 USD, and an OpenAI-compatible gateway.
     """
     if upstream and not (model or prices):
-        raise InvalidArgument("The model has no name.", advice="Add --model, or --prices.")
+        raise InvalidArgument(
+            "--upstream requires a model to sell.", advice="Pass either --model or --prices."
+        )
     sold = read_prices(prices, place.UNIT) if prices else {model or serving.MODEL: serving.PRICES}
     # the first model with an output price
     first = model or max(sold, key=lambda each: "output" in sold[each])

@@ -15,8 +15,8 @@ ReferenceDaysOption: TypeAlias = Annotated[
         "--reference-days",
         min=1,
         max=_MAX_DAYS,
-        help="How many days the ledger refuses an idempotency key that was used. "
-        f"Default: {DEFAULT_REFERENCE_DAYS}.",
+        help="Number of days for which the ledger rejects a reused idempotency key. Default: "
+        f"{DEFAULT_REFERENCE_DAYS}.",
     ),
 ]
 RulesOption: TypeAlias = Annotated[
@@ -25,6 +25,6 @@ RulesOption: TypeAlias = Annotated[
         "--rules",
         min=rules.FIRST,
         max=rules.NEWEST,
-        help=f"Version of the rules that the ledger begins with. Default: {rules.NEWEST}.",
+        help=f"Initial rules version of the ledger. Default: {rules.NEWEST}.",
     ),
 ]

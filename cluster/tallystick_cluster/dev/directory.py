@@ -77,8 +77,8 @@ def running(directory: Path) -> Iterator[DevMarket]:
     place = DevMarket(directory)
     if (directory / CLUSTER_FILE).exists() and not (directory / _NOTES).exists():
         raise ConfigurationError(
-            f"There is a ledger in {directory} that `tallystick dev` did not make.",
-            advice="Name another directory: --dir.",
+            f"{directory} contains a ledger that was not created by `tallystick dev`.",
+            advice="Choose another directory with --dir.",
         )
     directory.mkdir(parents=True, exist_ok=True)
     with _alone(directory):
@@ -100,7 +100,8 @@ def _layout(place: DevMarket) -> ClusterLayout:
         return ClusterLayout.open(directory)
     if (directory / _NOTES).exists():
         raise ConfigurationError(
-            f"The ledger in {directory} was not made to the end.", advice="Delete the directory."
+            f"The ledger in {directory} is incomplete: its setup was interrupted.",
+            advice="Delete the directory and try again.",
         )
     place.note("")
     layout = create_cluster(directory, node_count=1, now_ns=time.time_ns())
@@ -119,7 +120,7 @@ def _alone(directory: Path) -> Iterator[None]:
             fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except OSError as error:
             raise ConfigurationError(
-                f"`tallystick dev` runs in {directory} already.",
-                advice="Use that one, or name another directory: --dir.",
+                f"`tallystick dev` is already running in {directory}.",
+                advice="Use that instance, or choose another directory with --dir.",
             ) from error
         yield

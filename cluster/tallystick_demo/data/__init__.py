@@ -80,18 +80,18 @@ def load_usage(count: int) -> tuple[Usage, ...]:
     """
     if not 1 <= count <= TRACE_ROWS:
         raise DataError(
-            f"the trace in this package has {TRACE_ROWS:,} requests; {count:,} were asked for"
+            f"invalid request count: {count:,}; the bundled trace has {TRACE_ROWS:,} requests"
         )
     packed = files(__package__).joinpath(TRACE_FILE).read_bytes()
     lines = csv.reader(io.StringIO(gzip.decompress(packed).decode("ascii"), newline=""))
     if next(lines) != _COLUMNS:
-        raise DataError(f"the columns of {TRACE_FILE} are not {', '.join(_COLUMNS)}")
+        raise DataError(f"unexpected columns in {TRACE_FILE}: expected {', '.join(_COLUMNS)}")
     usage = tuple(
         Usage(number, int(context), int(generated))
         for number, (_, context, generated) in zip(range(1, count + 1), lines, strict=False)
     )
     if len(usage) != count:
-        raise DataError(f"{TRACE_FILE} ends after {len(usage):,} requests")
+        raise DataError(f"{TRACE_FILE} is truncated after {len(usage):,} requests")
     return usage
 
 

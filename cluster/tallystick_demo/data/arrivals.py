@@ -91,11 +91,12 @@ def load_arrivals(trace: Trace, count: int) -> tuple[Arrival, ...]:
         for arrival in islice(read(rows), count):
             if arrivals and arrival.at_ms < arrivals[-1].at_ms:
                 raise DataError(
-                    f"row {arrival.number} of {trace.value} is older than the one before"
+                    f"row {arrival.number} of {trace.value} has an earlier timestamp than the "
+                    "previous row"
                 )
             arrivals.append(arrival)
     except ValueError as error:
-        raise DataError(f"row {len(arrivals) + 1} of {trace.value}: {error}") from error
+        raise DataError(f"invalid row {len(arrivals) + 1} in {trace.value}: {error}") from error
     return tuple(arrivals)
 
 

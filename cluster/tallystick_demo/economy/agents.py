@@ -111,31 +111,36 @@ class Agents(Act):
         )
         problems = []
         if spent > self.limit:
-            problems.append(f"they spent {spent:,}")
+            problems.append(f"the agents spent {spent:,}")
         for job in self._jobs(stage):
             error = refused.get(job.number)
             if error is None:
                 continue
             place = (error.scope, error.window, error.above)
             if place != (LimitTarget.KEY, LimitWindow.DAY, 1):
-                problems.append(f"request {job.number} met another limit")
+                problems.append(f"request {job.number} hit a different limit")
             if error.resets_at_ns is None or abs(error.resets_at_ns - self.day_ends_ns) > NS_PER_S:
-                problems.append(f"request {job.number} got another time of reset")
+                problems.append(f"request {job.number} reported the wrong reset time")
             if _dearest(stage, job) <= self.limit - spent:
-                problems.append(f"request {job.number} would have fitted")
+                problems.append(
+                    f"request {job.number} was rejected although it was within the limit"
+                )
         name = stage.cast.consumers[COMPANY].name
         yield check(
             "limit",
-            f"{name}'s agents spent {spent:,} of {self.limit:,} nano-USD a day in {self.zone}; "
-            f"{len(refused):,} requests exceeded the limit, and were told when it resets",
+            f"{name}'s agents spent {spent:,} of their daily limit of {self.limit:,} nano-USD "
+            f"({self.zone}); {len(refused):,} requests over the limit were rejected with its "
+            "reset time",
             problems,
             count=len(refused),
         )
         yield check(
             "kill",
-            f"the key above was killed, and its {AGENTS} agents' keys with it "
+            f"killing the lead key also revoked its {AGENTS} agent keys "
             f"({', '.join(sorted(set(self.refused_after))) or 'no code'})",
-            [] if self.refused_after == ["KEY_REVOKED"] * AGENTS else ["they still spend"],
+            []
+            if self.refused_after == ["KEY_REVOKED"] * AGENTS
+            else ["the agents can still spend"],
         )
 
     def _jobs(self, stage: Stage) -> list[Job]:

@@ -15,10 +15,13 @@ DEFAULT_SECONDS: Final = 75
 
 def economy(
     requests: Annotated[
-        int, typer.Option(min=50, max=ALL_REQUESTS, help="At most so many of each trace.")
+        int,
+        typer.Option(
+            min=50, max=ALL_REQUESTS, help="Maximum number of requests to replay from each trace."
+        ),
     ] = ALL_REQUESTS,
     seconds: Annotated[
-        int, typer.Option(min=20, max=600, help="How long the day lasts.")
+        int, typer.Option(min=20, max=600, help="Length of the simulated day, in real seconds.")
     ] = DEFAULT_SECONDS,
     in_flight: place.InFlight = place.DEFAULT_IN_FLIGHT,
     seed: place.Seed = place.DEFAULT_SEED,

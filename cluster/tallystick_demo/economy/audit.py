@@ -117,7 +117,7 @@ def read_holds(stage: Stage, closing: Closing) -> Ledgered:
             if posting.reference in found:
                 problems.append(f"request {posting.reference} was reserved twice")
             found[posting.reference] = Found(payee, card, amount, posting.timestamp_ns)
-    problems += [f"nobody asked for hold {origin.hex()}" for origin in captures]
+    problems += [f"unexpected capture of hold {origin.hex()}" for origin in captures]
     return _ledgered(stage, stage.plan.paid_by(Way.HOLD), found, problems)
 
 
@@ -151,11 +151,13 @@ def _ledgered(
             continue
         version = versions.get(CardId(one.card))
         if version is None or one.payee != stage.cast.providers[job.offer.provider].money:
-            problems.append(f"request {job.number} was billed by somebody else, or without a card")
+            problems.append(
+                f"request {job.number} was billed by the wrong provider or without a rate card"
+            )
             continue
         should_be = book_price(stage, job, version, one.at_ns)
         charged.append(Charged(job, one.amount, should_be, one.at_ns, version))
-    problems += [f"nobody planned request {number}" for number in found]
+    problems += [f"unexpected charge for unplanned request {number}" for number in found]
     return Ledgered(tuple(charged), tuple(problems))
 
 
@@ -178,10 +180,10 @@ def check_prices(stage: Stage, charged: Sequence[Charged]) -> Iterator[Check]:
     off = sum((abs(each.amount - each.should_be) for each in charged), Fraction())
     yield check(
         "charges",
-        f"{len(charged):,} charges are what the price books say, to the nano-USD: "
-        f"{total:,} in all; rounding each once moved {rounded(off):,}",
+        f"{len(charged):,} charges match the price catalogs to the nano-USD: {total:,} in total, "
+        f"with a total rounding difference of {rounded(off):,}",
         (
-            f"request {each.job.number} paid {each.amount}, not {rounded(each.should_be)}"
+            f"request {each.job.number} paid {each.amount}, expected {rounded(each.should_be)}"
             for each in wrong
         ),
         count=len(charged),
@@ -203,7 +205,9 @@ def _check_cards(stage: Stage, charged: Sequence[Charged]) -> Check:
             <= each.at_ns
             < until_ns + CARD_TOLERANCE_NS
         ):
-            problems.append(f"request {each.job.number} was priced by a card that was not in force")
+            problems.append(
+                f"request {each.job.number} was priced by a rate card that was not in effect"
+            )
     changed = [
         versions
         for each in stage.tariffs.by_id.values()
@@ -213,12 +217,12 @@ def _check_cards(stage: Stage, charged: Sequence[Charged]) -> Check:
     told = []
     for before, after in changed:
         told.append(
-            f"{before.prices.provider}'s first card priced {counts[before.id]:,}, its second, from "
-            f"noon on, {counts[after.id]:,}"
+            f"{before.prices.provider}'s first card priced {counts[before.id]:,} requests and its "
+            f"second, from noon, {counts[after.id]:,}"
         )
         if not (counts[before.id] and counts[after.id]):
-            problems.append("one of the two cards priced nothing")
-    text = f"each card priced only while it was in force: {'; '.join(told)}"
+            problems.append("one of the two rate cards was never used")
+    text = f"each rate card applied only while in effect: {'; '.join(told)}"
     return check("cards", text, problems, count=len(changed))
 
 
@@ -227,11 +231,11 @@ def _check_hours(stage: Stage, charged: Sequence[Charged]) -> Check:
     of_hours = [each for each in charged if each.job.offer.has_hours]
     low = [each for each in of_hours if each.at_ns >= off_ns]
     high = [each for each in of_hours if each.at_ns < off_ns]
-    problems = [] if low and high else ["only one of the two prices occurred"]
+    problems = [] if low and high else ["only one of the peak and off-peak prices was used"]
     models = " and ".join(sorted({each.job.offer.model for each in of_hours}))
     text = (
-        f"{models}: {len(high):,} requests at the price of the day, {len(low):,} at that of its "
-        "low hours, which began during the run"
+        f"{models}: {len(high):,} requests at the peak price and {len(low):,} at the off-peak "
+        "price, which started during the run"
     )
     return check("hours", text, problems, count=len(of_hours))
 

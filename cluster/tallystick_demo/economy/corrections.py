@@ -91,7 +91,9 @@ class Corrections(Act):
         payer, payee = self._parties(stage, billed)
         asked = saved(billed)
         if asked <= 0:
-            raise DemoError(f"the other book is dearer for {model}: take more requests")
+            raise DemoError(
+                f"no charge for {model} exceeds the second catalog's price; increase --requests"
+            )
         given = asked // share if share else 0
         await stage.client.disputes.open(
             billed.sequence, asked, CorrectionReason.PRICE, signer=payer.owner
@@ -105,7 +107,7 @@ class Corrections(Act):
     def _of_model(self, model: str) -> list[Billed]:
         found = [each for each in self.requests.billed if each.job.offer.model == model]
         if not found:
-            raise DemoError(f"nobody asked for {model}: take more requests")
+            raise DemoError(f"no requests for {model}; increase --requests")
         return found
 
     def _parties(self, stage: Stage, billed: Billed) -> tuple[Party, Party]:
@@ -128,17 +130,19 @@ class Corrections(Act):
                     if posting.cause == cause.name and posting.side is Side.CREDIT
                 )
                 if found != should_be:
-                    problems.append(f"{party.name} got {found} by {cause.name}, not {should_be}")
+                    problems.append(
+                        f"{party.name} received {found} by {cause.name}, expected {should_be}"
+                    )
         total = sum(each.amount for each in self.given)
         yield check(
             "corrections",
-            f"{total:,} nano-USD went back: a refund, and a dispute half accepted; one over "
-            f"{sum(self.rejected):,} was rejected",
+            f"{total:,} nano-USD was returned by a refund and a half-accepted dispute; a dispute "
+            f"over {sum(self.rejected):,} was rejected",
             problems,
             count=len(self.given),
         )
         yield check(
             "ceiling",
-            f"a refund beyond the charge was refused ({', '.join(self.refused) or 'no code'})",
-            [] if self.refused == ["CORRECTION_EXCEEDS"] else ["it was not"],
+            f"a refund exceeding the charge was rejected ({', '.join(self.refused) or 'no code'})",
+            [] if self.refused == ["CORRECTION_EXCEEDS"] else ["expected CORRECTION_EXCEEDS"],
         )

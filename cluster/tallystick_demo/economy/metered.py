@@ -57,7 +57,7 @@ class Metered(Act):
         """Creates the gateway's mandate, capped at the total cost of its metered jobs."""
         jobs = _mandated(stage)
         if not jobs:
-            raise DemoError("the gateway meters nothing: take more requests")
+            raise DemoError("the gateway has no metered requests; increase --requests")
         gateway = stage.cast.consumers[GATEWAY]
         costs = [dearest_nano(stage.books, job.offer, job.usage) for job in jobs]
         self.cap = sum(costs)
@@ -95,7 +95,7 @@ class Metered(Act):
                 await asyncio.sleep(WAIT_S)
             else:
                 return
-        raise DemoError(f"request {job.number} was not metered in {ATTEMPTS} attempts")
+        raise DemoError(f"failed to meter request {job.number} after {ATTEMPTS} attempts")
 
     async def _claim(self, stage: Stage, job: Job, *, is_again: bool = False) -> None:
         """Charges the gateway for a job, signed by the provider under the mandate."""
@@ -145,21 +145,21 @@ class Metered(Act):
         claimed = [each for each in charged if each.job.consumer == GATEWAY]
         yield check(
             "metered",
-            f"{len(charged):,} requests were priced and paid in one step, once: "
-            f"{len(charged) - len(claimed):,} on the signature of an agent",
+            f"{len(charged):,} requests were priced and paid in one step, exactly once; agents "
+            f"signed {len(charged) - len(claimed):,} of them",
             self.metered.problems,
             count=len(charged),
         )
         total = sum(each.amount for each in claimed)
         problems = []
         if total != self.cap or self._by_mandate(stage, closing) != total:
-            problems.append(f"{self.cap:,} were permitted")
+            problems.append(f"expected the mandate's cap of {self.cap:,}")
         if self.refused_after != "MANDATE_EXCEEDED":
-            problems.append("one more was not refused")
+            problems.append("the charge over the cap was not rejected")
         yield check(
             "mandate",
-            f"{len(claimed):,} of them under the gateway's mandate, {total:,} nano-USD, which is "
-            f"what it permitted; one more was refused ({self.refused_after or 'no code'})",
+            f"{len(claimed):,} were charged under the gateway's mandate, up to its cap of "
+            f"{total:,} nano-USD; one more was rejected ({self.refused_after or 'no code'})",
             problems,
             count=len(claimed),
         )

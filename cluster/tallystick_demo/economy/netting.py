@@ -197,12 +197,12 @@ class Netting(Act):
                 self.gross.append(state.closed_gross)
                 self.moved.append(state.closed_moved)
                 return
-        raise DemoError("nobody can settle")
+        raise DemoError("failed to settle the netting window: no member can pay")
 
     async def _state(self, stage: Stage) -> NettingState:
         state = await stage.client.netting.get(self._unit, signer=self._operator)
         if state is None:
-            raise DemoError(f"the ledger has no unit {SYMBOL}")
+            raise DemoError(f"unit {SYMBOL} not found")
         return state
 
     async def _lend(self, stage: Stage) -> None:
@@ -220,10 +220,10 @@ class Netting(Act):
         total = sum(should_be.values())
         yield check(
             "debts",
-            f"{len(self.debts):,} requests were passed on for {total:,} nano-USD: each pair of "
-            "providers owes what the creditor's card says",
+            f"{len(self.debts):,} requests were forwarded for {total:,} nano-USD; each debt "
+            "matches the creditor's rate card",
             (
-                f"{debtor} owes {creditor} {pairs.get((debtor, creditor), 0)}, not {amount}"
+                f"{debtor} owes {creditor} {pairs.get((debtor, creditor), 0)}, expected {amount}"
                 for (debtor, creditor), amount in should_be.items()
                 if pairs.get((debtor, creditor)) != amount
             ),
@@ -234,21 +234,21 @@ class Netting(Act):
             owes, owed = _of(name, should_be)
             paid, received = self._settled(closing, member)
             if owes - owed != paid - received:
-                problems.append(f"{name} paid {paid - received} net, not {owes - owed}")
+                problems.append(f"{name} paid {paid - received} net, expected {owes - owed}")
             if closing.statements[member.account].closing.balance:
-                problems.append(f"{name} still owes or is owed")
+                problems.append(f"{name} still has an unsettled balance")
         yield check(
             "netting",
-            f"{sum(self.moved):,} nano-USD of money settled {sum(self.gross):,} of debts in "
-            f"{len(self.moved)} windows, and everybody paid just what it owed in net",
+            f"payments of {sum(self.moved):,} nano-USD settled debts of {sum(self.gross):,} in "
+            f"{len(self.moved)} windows; each member paid exactly its net position",
             problems,
             count=len(self.moved),
         )
         yield check(
             "default",
-            f"{BROKER} could not pay; the others settled without it, and {self.disputed:,} in "
-            "dispute rolled over; it paid in the next window",
-            [] if self.failed == [BROKER] else [f"{self.failed} failed"],
+            f"{BROKER} defaulted and paid in the next window; the others settled without it, and "
+            f"a disputed {self.disputed:,} rolled over",
+            [] if self.failed == [BROKER] else [f"the members that defaulted were {self.failed}"],
         )
 
     def shown(self, stage: Stage, closing: Closing) -> Iterator[Shown]:
@@ -264,7 +264,8 @@ class Netting(Act):
         yield Shown(
             ("netting, USD", "owes gross", "is owed gross", "paid", "received"),
             tuple(rows),
-            f"{1_000 * moved // max(gross, 1) / 10} % of the debts moved as money",
+            f"netting reduced the payments to {1000 * moved // max(gross, 1) / 10} % of the gross "
+            "debts",
         )
 
     def _pairs(self, closing: Closing) -> dict[tuple[str, str], int]:

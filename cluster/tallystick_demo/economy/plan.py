@@ -140,7 +140,7 @@ def make_plan(arrivals: Sequence[Arrival], weights: Sequence[ClientWeight], *, s
     for trace in Trace:
         of_trace = [each for each in arrivals if each.trace is trace]
         if not of_trace:
-            raise DemoError(f"no request of {trace.value}")
+            raise DemoError(f"no requests found in {trace.value}")
         offers = [offer for offer in OFFERS if offer.trace is trace]
         shares = [offer.share for offer in offers]
         who = draw.choices(
@@ -150,7 +150,9 @@ def make_plan(arrivals: Sequence[Arrival], weights: Sequence[ClientWeight], *, s
         span_ms = of_trace[-1].at_ms + 1
         for arrival, consumer, offer in zip(of_trace, who, what, strict=True):
             if arrival.output_tokens > MAX_OUTPUT_TOKENS:
-                raise DemoError(f"request {arrival.number} of {trace.value} is too long")
+                raise DemoError(
+                    f"request {arrival.number} of {trace.value} exceeds the output token limit"
+                )
             drafts.append((arrival.at_ms * DAY_MS // span_ms, arrival, consumer, offer))
     drafts.sort(key=lambda each: each[0])
     jobs = tuple(

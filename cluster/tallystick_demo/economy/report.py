@@ -25,13 +25,15 @@ def introduce(screen: Screen, plan: Plan, seconds: int) -> None:
     solos = sum(each.role is Role.SOLO for each in plan.consumers)
     companies = sum(each.role is Role.COMPANY for each in plan.consumers)
     for line in (
-        f"real     {len(azure):,} requests of Azure's trace of 2023, their sizes and times;",
-        f"         {len(mooncake):,} of Mooncake's, {share} % of whose prompts came from a cache;",
-        "         prices, their change and their hours: genai-prices and LiteLLM;",
-        f"         how unevenly {len(plan.consumers)} consumers ask (measured clients, ServeGen)",
-        f"made up  a gateway, {companies} companies with three agents each, {solos} of one person;",
-        f"         who asks whom; a trace's hour is a day, and the day takes {seconds} s",
-        f"         {vouchers:,} requests pay by vouchers, {metered:,} are metered, others held",
+        f"real     sizes and times of {len(azure):,} requests from Azure's 2023 trace;",
+        f"         {len(mooncake):,} from Mooncake's, with {share} % of prompt tokens cached;",
+        "         prices, price changes and off-peak hours (genai-prices and LiteLLM);",
+        f"         the skew between {len(plan.consumers)} consumers (measured clients, ServeGen)",
+        f"made up  a gateway, {companies} companies with three agents each, {solos} one-person "
+        "companies;",
+        "         request routing; each one-hour trace is stretched to a day that runs in "
+        f"{seconds} s",
+        f"         {vouchers:,} requests use vouchers, {metered:,} are metered, the rest use holds",
     ):
         screen.line(line)
 
@@ -56,7 +58,7 @@ def show_prices(screen: Screen, books: Books) -> None:
                         if line.window == window
                     }
                     if len(of.dates_ns) > 1:
-                        when = "until noon" if place == 0 else "from noon on"
+                        when = "until noon" if place == 0 else ("from noon")
                     else:
                         when = "" if window == ALWAYS else str(window)
                     table.add_row(
@@ -93,8 +95,8 @@ def show_figures(screen: Screen, figures: Figures) -> None:
     verdict = f"{failed} OF {len(figures.checks)} CHECKS FAIL" if failed else "all checks ok"
     screen.summary(
         f"{figures.settled:,} of {figures.requests:,} requests, {figures.tokens:,} tokens for "
-        f"{usd(figures.money_nano)} USD; {figures.settled / max(figures.day_s, 1):,.0f} requests/s "
-        f"over {figures.day_s:.0f} s, {figures.wall_s:.0f} s in all; "
+        f"{usd(figures.money_nano)} USD; {figures.settled / max(figures.day_s, 1):,.0f} "
+        f"requests/s over {figures.day_s:.0f} s, {figures.wall_s:.0f} s in total; "
         f"{len(figures.checks) - failed} checks; {verdict}"
     )
 
@@ -135,7 +137,7 @@ def _show_parties(screen: Screen, figures: Figures) -> None:
 
 
 def _show_words(screen: Screen, figures: Figures) -> None:
-    table = plain_table("whose word, USD", "payee-claimed", "payer-signed", "given back")
+    table = plain_table("income by authorization, USD", "payee-claimed", "payer-signed", "refunded")
     for each in figures.providers:
         table.add_row(
             each.name,

@@ -124,24 +124,26 @@ class Requests(Act):
                 await asyncio.sleep(WAIT_S)
             else:
                 return hold, version
-        raise DemoError(f"request {job.number} found no room in {ATTEMPTS} attempts")
+        raise DemoError(
+            f"failed to reserve funds for request {job.number} after {ATTEMPTS} attempts"
+        )
 
     def checks(self, stage: Stage, closing: Closing) -> Iterator[Check]:
         """Checks that each job was charged exactly once."""
         self.held = audit.read_holds(stage, closing)
         yield check(
             "once",
-            f"{len(self.held.charged):,} requests on holds: each reserved once, billed once, by "
-            "its provider",
+            f"{len(self.held.charged):,} requests used holds; each was reserved once and billed "
+            "once by its provider",
             self.held.problems,
             count=len(self.held.charged),
         )
         self.told |= {
-            "holds": f"pinned at what 95 of 100 came to, or the worst case; {self.extended:,} of "
-            f"{len(self.billed):,} grew",
+            "holds": f"sized at the 95th percentile or the worst case; {self.extended:,} of "
+            f"{len(self.billed):,} were extended",
             "refused at first": ", ".join(
                 f"{code} {count:,}" for code, count in self.tried_again.items()
             )
             or "nothing",
-            "latest start": f"{self.lag_s:.2f} s after its time",
+            "latest start": f"{self.lag_s:.2f} s behind schedule",
         }

@@ -169,7 +169,7 @@ async def _play(
         with timed(screen, "the evening: channels closed, corrections, netting"):
             for act in acts.all:
                 await act.evening(stage)
-        with timed(screen, "all nodes have the same sequence number"):
+        with timed(screen, "all nodes reached the same sequence number"):
             told = await agreed(layout)
         with timed(screen, "the auditor has read every account's history"):
             from_ns = stage.day.begins_ns
@@ -180,15 +180,15 @@ async def _play(
 
 
 async def _prepare(stage: Stage, acts: Acts) -> None:
-    with timed(stage.screen, "cards published, a minute or more ahead"):
+    with timed(stage.screen, "rate cards published with at least a minute's notice"):
         await stage.tariffs.publish(stage.client, stage.cast)
     with timed(stage.screen, "deposits paid in, channels opened"):
         await pay_in(stage.client, stage.cast, deposits_nano(stage))
         for act in acts.all:
             await act.prepare(stage)
     left_s = (stage.day.begins_ns - time.time_ns()) // NS_PER_S
-    stage.screen.line(f"the day begins in {left_s} s, when the cards' minute of notice has run")
-    with timed(stage.screen, "the cards are in force"):
+    stage.screen.line(f"the day starts in {left_s} s, after the rate cards' notice period")
+    with timed(stage.screen, "the rate cards are in effect"):
         await wait_until(stage.day.begins_ns)
 
 
@@ -216,8 +216,8 @@ def _check_nodes(told: Sequence[ReportedState]) -> Check:
     first = told[0].state_digest.hex()[:16] if told else ""
     return check(
         "nodes",
-        f"{len(told)} nodes have one sequence number and one state digest, {first}…",
-        [] if len(digests) == 1 else [f"they have {len(digests)} digests"],
+        f"{len(told)} nodes have the same sequence number and state digest, {first}…",
+        [] if len(digests) == 1 else [f"found {len(digests)} different digests"],
         count=len(told),
     )
 

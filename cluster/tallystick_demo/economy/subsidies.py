@@ -136,29 +136,33 @@ class Subsidies(Act):
         for each in shares:
             what = f"{each.solo}'s grant and {each.provider}"
             if each.paid != each.should_be:
-                problems.append(f"{what}: paid {each.paid}, not {each.should_be}")
+                problems.append(f"{what}: paid {each.paid}, expected {each.should_be}")
             if not each.is_within or each.provider not in LISTED:
-                problems.append(f"{what}: pinned {each.pinned} of {each.whole}")
+                problems.append(f"{what}: reserved {each.pinned} of {each.whole}")
         paid = sum(each.paid for each in shares)
         yield check(
             "grants",
-            f"{len(self.grants)} grants paid {paid:,} nano-USD of {len(shares):,} charges: the "
-            f"shares that their holds pinned, {RATIO * 100:.0f} % and a cap at most, to "
+            f"{len(self.grants)} grants paid {paid:,} nano-USD toward {len(shares):,} charges: "
+            f"their reserved share of each hold, at most {RATIO * 100:.0f} % and capped, to "
             f"{' and '.join(LISTED)}",
             problems,
             count=sum(each.paid > 0 for each in shares),
         )
         yield check(
             "related",
-            f"nothing was paid to {RELATED_PROVIDER} for {RELATED_COMPANY}, its relation, and a "
-            f"second grant was refused ({self.refused or 'no code'})",
+            f"no grant paid {RELATED_PROVIDER} for its related party {RELATED_COMPANY}, and a "
+            f"duplicate grant was rejected ({self.refused or 'no code'})",
             [
                 *(
                     f"{each.paid} was paid"
                     for each in shares
                     if (each.solo, each.provider) == (RELATED_COMPANY, RELATED_PROVIDER)
                 ),
-                *([] if self.refused == "DOUBLE_SUBSIDY" else ["the second grant"]),
+                *(
+                    []
+                    if self.refused == "DOUBLE_SUBSIDY"
+                    else ["the duplicate grant was not rejected with DOUBLE_SUBSIDY"]
+                ),
             ],
         )
         yield self._check_pool(closing, paid)
@@ -167,11 +171,11 @@ class Subsidies(Act):
         problems = []
         left = closing.statements[self._city.money].closing.balance if self._city else 0
         if left + paid != GRANT_NANO * (len(self.grants) + 1):
-            problems.append(f"the pool has {left:,}")
+            problems.append(f"unexpected pool balance: {left:,}")
         for name, grant in self.grants.items():
             if closing.statements[AccountId(grant)].closing.balance:
                 problems.append(f"{name}'s grant is not empty")
-        text = f"what no charge took went back: the city's pool has {left:,} nano-USD"
+        text = f"unspent grants were clawed back: the city's pool has {left:,} nano-USD"
         return check("pool", text, problems, count=len(self.grants))
 
     def shown(self, stage: Stage, closing: Closing) -> Iterator[Shown]:
@@ -189,7 +193,7 @@ class Subsidies(Act):
                     usd(sum(each.paid for each in to)),
                 )
             )
-        columns = ("the city's grants, USD", "companies", "charges", "came to", "paid")
+        columns = ("the city's grants, USD", "companies", "charges", "charged", "paid")
         yield Shown(columns, tuple(rows))
 
     def shares(self, stage: Stage, closing: Closing) -> list[Share]:

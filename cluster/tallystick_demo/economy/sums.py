@@ -22,7 +22,7 @@ def check_books(stage: Stage, closing: Closing) -> Iterator[Check]:
     )
     yield check(
         "balances",
-        f"all {len(names):,} accounts stand in the ledger as in the statements",
+        f"the ledger balances of all {len(names):,} accounts match their statements",
         [
             *(names[each] for each in closing.differing),
             *(
@@ -38,7 +38,7 @@ def check_books(stage: Stage, closing: Closing) -> Iterator[Check]:
         for key, each in closing.statements.items()
         if each.closing.debits_pending or each.closing.credits_pending
     ]
-    yield check("holds_over", "nothing is on hold any more", pending)
+    yield check("holds_over", "no funds remain on hold", pending)
     yield from _check_units(stage, closing)
 
 
@@ -53,11 +53,11 @@ def _check_units(stage: Stage, closing: Closing) -> Iterator[Check]:
         issued = _issued(closing.postings.get(AccountId(unit), ()))
         problems = []
         if held + issuance or held != issued:
-            problems.append(f"{held:,} are held, {issued:,} were issued")
+            problems.append(f"accounts hold {held:,}, but {issued:,} was issued")
         yield check(
             f"sum_{symbol}",
-            f"{symbol}: {len(balances):,} accounts sum to zero; {held:,} are held, all that was "
-            "issued",
+            f"{symbol}: {len(balances):,} accounts sum to zero; the balances of {held:,} equal "
+            "the amount issued",
             problems,
             count=len(balances),
         )

@@ -173,22 +173,22 @@ class Vouchers(Act):
                 commitment = chained(commitment, job)
                 self.charged.append(Charged(job, rounded(exact), exact, at_ns, version))
             if paid.get(tab.channel.id) != should_be:
-                problems.append(f"{name} paid {paid.get(tab.channel.id)}, not {should_be}")
+                problems.append(f"{name} paid {paid.get(tab.channel.id)}, expected {should_be}")
             if self.commitments.get(tab.channel.id) != commitment:
-                problems.append(f"{name}'s vouchers commit to something else than the trace")
+                problems.append(f"the commitment in {name}'s vouchers does not match the trace")
         total = sum(paid.values())
         yield check(
             "vouchers",
-            f"{self.signed:,} vouchers on {len(self.tabs)} channels: {self.redeemed:,} redeemed "
-            f"ones paid {total:,} nano-USD, what the book says of all their requests; the last "
-            "ones commit to each of them",
+            f"{self.signed:,} vouchers on {len(self.tabs)} channels: redeeming {self.redeemed:,} "
+            f"of them paid {total:,} nano-USD, the catalog price of all requests; the last "
+            "vouchers commit to every request",
             problems,
             count=self.signed,
         )
         yield check(
             "top_up",
-            f"{self.short:,} vouchers above a deposit were paid up to it, the rest after a top-up",
-            [] if self.short else ["no deposit ran short"],
+            f"{self.short:,} vouchers exceeded their deposit and were paid in full after a top-up",
+            [] if self.short else ["no voucher exceeded its deposit"],
         )
 
     def _paid(self, stage: Stage, closing: Closing) -> dict[ChannelId, int]:

@@ -245,7 +245,7 @@ impl<M: AsRef<[u8]>> Admission<M> {
     pub fn turn_away(&mut self, m: usize, principal: &Id16) {
         for entry in &mut self.messages[m].entries {
             if entry.code == Code::Ok && entry.principal == *principal {
-                let why = "the principal has written as much to the log as it may in a day";
+                let why = "the principal has exceeded its daily log write quota";
                 entry.refuse(Refusal::new(Code::Overloaded, why));
             }
         }
@@ -342,11 +342,11 @@ impl Entry {
 
 fn screen_message<S: AdmissionState>(message: &[u8], screen: &mut Screen<'_, S>) -> Vec<Entry> {
     if message.len() > MAX_ENVELOPE_BYTES {
-        let refusal = Refusal::new(Code::TooLarge, "a message above 1 MiB");
+        let refusal = Refusal::new(Code::TooLarge, "message exceeds 1 MiB");
         return vec![Entry::rest(0, message.len(), refusal)];
     }
     if message.is_empty() {
-        let refusal = Refusal::malformed("a message without envelopes");
+        let refusal = Refusal::malformed("message contains no envelopes");
         return vec![Entry::rest(0, 0, refusal)];
     }
     let mut entries = Vec::new();

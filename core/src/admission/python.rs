@@ -32,7 +32,7 @@ impl PyAdmission {
         if m < self.inner.message_count() {
             Ok(m)
         } else {
-            Err(PyIndexError::new_err("no message with this index"))
+            Err(PyIndexError::new_err("message index out of range"))
         }
     }
 
@@ -40,7 +40,7 @@ impl PyAdmission {
         if envelope < self.inner.envelope_count(self.index(m)?) {
             Ok(())
         } else {
-            Err(PyIndexError::new_err("no envelope with this index"))
+            Err(PyIndexError::new_err("envelope index out of range"))
         }
     }
 }
@@ -59,7 +59,7 @@ impl PyAdmission {
         let seed: [u8; 32] = seed
             .as_ref()
             .try_into()
-            .map_err(|_| PyValueError::new_err("a seed has 32 bytes"))?;
+            .map_err(|_| PyValueError::new_err("seed must be 32 bytes"))?;
         let inner = &mut self.inner;
         Ok(py.detach(|| inner.verify(&seed, threads)))
     }
@@ -135,7 +135,7 @@ impl PyAdmission {
         let principal: Id16 = principal
             .as_ref()
             .try_into()
-            .map_err(|_| PyValueError::new_err("a principal has 16 bytes"))?;
+            .map_err(|_| PyValueError::new_err("principal ID must be 16 bytes"))?;
         self.inner.turn_away(m, &principal);
         Ok(())
     }

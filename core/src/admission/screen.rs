@@ -115,11 +115,11 @@ impl<'a, S: AdmissionState> Screen<'a, S> {
         if *header.ledger_id() != self.ledger_id {
             return Err(Refusal::new(
                 Code::WrongLedger,
-                "envelope of another ledger",
+                "envelope is for a different ledger",
             ));
         }
         let Some(signer) = self.signer(header.signer()) else {
-            let why = "the signer's key is not registered as far as this node has applied";
+            let why = "signing key not found in this node's applied state";
             return Err(Refusal::new(Code::UnknownSigner, why));
         };
         let seen = self.state.seen(&signer.principal, header);
@@ -130,7 +130,7 @@ impl<'a, S: AdmissionState> Screen<'a, S> {
         self.check_now(header)?;
         check_grid_shape(envelope)?;
         if let Some(code) = signer.refusal {
-            let why = "the signer's key is revoked, or its time is over";
+            let why = "signing key is revoked or expired";
             return Err(Refusal::new(code, why));
         }
         self.take_room(signer)?;
@@ -148,7 +148,7 @@ impl<'a, S: AdmissionState> Screen<'a, S> {
 
     fn check_now(&self, header: EnvelopeHeader<'_>) -> Result<(), Refusal> {
         if header.id_time_ns() > self.now_ns.saturating_add(ID_FUTURE_TOLERANCE_NS) {
-            let why = "the id was made more than 5 s from now";
+            let why = "envelope ID timestamp is more than 5 s in the future";
             return Err(Refusal::new(Code::IdInFuture, why));
         }
         if header.valid_until_ns() < self.now_ns {
@@ -169,7 +169,7 @@ impl<'a, S: AdmissionState> Screen<'a, S> {
             cap / CHIEFS_SHARE
         };
         if *room <= kept {
-            let why = "the principal has as many live envelope ids as it may";
+            let why = "the principal has reached its limit of unexpired envelope IDs";
             return Err(Refusal::new(Code::Overloaded, why));
         }
         *room -= 1;

@@ -17,17 +17,17 @@ impl<'a> BlockHeader<'a> {
     /// `MALFORMED` if the header is invalid.
     pub fn parse(block: &'a [u8]) -> Result<Self, Refusal> {
         let Some(header) = block.first_chunk::<BLOCK_HEADER_BYTES>() else {
-            return Err(Refusal::malformed("shorter than a block header"));
+            return Err(Refusal::malformed("block is shorter than its header"));
         };
         if &header[..4] != BLOCK_MAGIC {
-            return Err(Refusal::malformed("not the magic of a block"));
+            return Err(Refusal::malformed("invalid block magic"));
         }
         if u16_at(header, 4) != FORMAT_VERSION {
-            return Err(Refusal::malformed("block version is not 1"));
+            return Err(Refusal::malformed("unsupported block version, expected 1"));
         }
         if Rules::of(u16_at(header, 6)).is_none() {
             return Err(Refusal::malformed(
-                "a rules version that this release does not know; a newer one does",
+                "unsupported rules version; upgrade to a newer release",
             ));
         }
         if !all_zero(&header[36..]) {
@@ -38,22 +38,22 @@ impl<'a> BlockHeader<'a> {
         let view = Self(header);
         let length = view.envelope_bytes() as usize;
         if length > MAX_ENVELOPE_BYTES {
-            return Err(Refusal::malformed("more than 1 MiB of envelopes"));
+            return Err(Refusal::malformed("block has more than 1 MiB of envelopes"));
         }
         if block.len() != BLOCK_HEADER_BYTES + length {
-            return Err(Refusal::malformed(
-                "the block has another length than its header says",
-            ));
+            return Err(Refusal::malformed("block length does not match its header"));
         }
         if view.envelope_count() == 0 {
-            return Err(Refusal::malformed("a block without envelopes"));
+            return Err(Refusal::malformed("block contains no envelopes"));
         }
         if view.first_sequence() == 0 {
-            return Err(Refusal::malformed("sequence numbers start at 1"));
+            return Err(Refusal::malformed(
+                "first sequence number must be at least 1",
+            ));
         }
         if view.next_sequence().is_none() || view.min_next_timestamp_ns().is_none() {
             return Err(Refusal::malformed(
-                "sequence number or timestamp leaves 64 bits",
+                "sequence number or timestamp overflows 64 bits",
             ));
         }
         Ok(view)
@@ -157,7 +157,7 @@ impl<'a> BlockView<'a> {
     /// `MALFORMED`, with the index of the invalid envelope if there is one.
     pub fn parse(block: &'a [u8]) -> Result<Self, Refusal> {
         if block.len() > MAX_BLOCK_BYTES {
-            return Err(Refusal::malformed("block above its largest size"));
+            return Err(Refusal::malformed("block exceeds the maximum size"));
         }
         let header = BlockHeader::parse(block)?;
         let mut rest = &block[BLOCK_HEADER_BYTES..];
@@ -174,7 +174,7 @@ impl<'a> BlockView<'a> {
         }
         if envelopes != header.envelope_count() || records != header.record_count() {
             return Err(Refusal::malformed(
-                "counts in the block header do not match",
+                "envelope or record count does not match the block header",
             ));
         }
         Ok(Self { bytes: block })

@@ -25,7 +25,10 @@ pub(crate) fn array_at<const N: usize>(bytes: &[u8], offset: usize) -> [u8; N] {
 pub(crate) fn array_ref<const N: usize>(bytes: &[u8], offset: usize) -> &[u8; N] {
     match bytes[offset..].first_chunk() {
         Some(array) => array,
-        None => panic!("offset {offset} + {N} outside of {} bytes", bytes.len()),
+        None => panic!(
+            "offset {offset} + {N} is out of bounds for {} bytes",
+            bytes.len()
+        ),
     }
 }
 

@@ -164,21 +164,23 @@ impl<'a> EnvelopeView<'a> {
     /// not 1 to 8,190.
     pub fn frame(bytes: &'a [u8]) -> Result<Self, Refusal> {
         let Some(header) = bytes.first_chunk::<HEADER_BYTES>() else {
-            return Err(Refusal::malformed("shorter than an envelope header"));
+            return Err(Refusal::malformed("envelope is shorter than its header"));
         };
         if &header[..4] != ENVELOPE_MAGIC {
-            return Err(Refusal::malformed("not the magic of an envelope"));
+            return Err(Refusal::malformed("invalid envelope magic"));
         }
         if u16_at(header, 4) != FORMAT_VERSION {
-            return Err(Refusal::malformed("envelope version is not 1"));
+            return Err(Refusal::malformed(
+                "unsupported envelope version, expected 1",
+            ));
         }
         let records = EnvelopeHeader(header).record_count() as usize;
         if records == 0 || records > MAX_RECORDS {
-            return Err(Refusal::malformed("record count outside 1 to 8190"));
+            return Err(Refusal::malformed("record count must be 1 to 8190"));
         }
         match bytes.get(..RECORDS_OFFSET + records * RECORD_BYTES) {
             Some(bytes) => Ok(Self { bytes }),
-            None => Err(Refusal::malformed("records are cut off")),
+            None => Err(Refusal::malformed("envelope records are truncated")),
         }
     }
 
@@ -189,7 +191,7 @@ impl<'a> EnvelopeView<'a> {
     pub fn parse(bytes: &'a [u8]) -> Result<Self, Refusal> {
         let view = Self::frame(bytes)?;
         if view.bytes.len() != bytes.len() {
-            return Err(Refusal::malformed("bytes behind the last record"));
+            return Err(Refusal::malformed("trailing bytes after the last record"));
         }
         view.check_shape()?;
         Ok(view)
@@ -223,13 +225,13 @@ impl<'a> EnvelopeView<'a> {
         if self.header().ledger_id() != ledger_id {
             return Err(Refusal::new(
                 Code::WrongLedger,
-                "envelope of another ledger",
+                "envelope is for a different ledger",
             ));
         }
         if !self.header().id_time_fits(max_lifetime_ns) {
             return Err(Refusal::new(
                 Code::BadIdTime,
-                "valid_until is before the id's time or too long after it",
+                "valid_until is before the envelope ID's timestamp or too long after it",
             ));
         }
         Ok(())

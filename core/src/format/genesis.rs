@@ -69,7 +69,7 @@ impl Genesis {
     /// `MALFORMED`, or `BAD_KEY` if an operator or ledger key violates format.md section 2.
     pub fn parse(bytes: &[u8]) -> Result<Self, Refusal> {
         if bytes.len() < GENESIS_FIXED_BYTES {
-            return Err(Refusal::malformed("shorter than a genesis"));
+            return Err(Refusal::malformed("genesis is truncated"));
         }
         let genesis = Self {
             ledger_id: sha256(bytes),
@@ -119,14 +119,14 @@ impl Genesis {
             self.cap_references,
         ];
         let checks = [
-            (&bytes[..4] == GENESIS_MAGIC, "not the magic of a genesis"),
+            (&bytes[..4] == GENESIS_MAGIC, "invalid genesis magic"),
             (
                 u16_at(bytes, 4) == FORMAT_VERSION,
-                "genesis version is not 1",
+                "unsupported genesis version, expected 1",
             ),
             (
                 Rules::of(self.rules_version).is_some(),
-                "a rules version that this release does not know",
+                "unsupported rules version",
             ),
             (
                 all_zero(&bytes[276..GENESIS_FIXED_BYTES]),
@@ -134,24 +134,24 @@ impl Genesis {
             ),
             (
                 MAX_LIFETIME_RANGE_NS.contains(&self.max_lifetime_ns),
-                "max_lifetime_ns is not 1 s to 1 h",
+                "max_lifetime_ns must be between 1 s and 1 h",
             ),
             (
                 REFERENCE_WINDOW_RANGE_NS.contains(&self.reference_window_ns),
-                "reference_window_ns is not 1 s to 400 days",
+                "reference_window_ns must be between 1 s and 400 days",
             ),
             (
                 self.hold_max_lifetime_ns >= MIN_HOLD_MAX_LIFETIME_NS,
-                "hold_max_lifetime_ns is below 1 s",
+                "hold_max_lifetime_ns must be at least 1 s",
             ),
-            (!caps.contains(&0), "a cap is zero"),
+            (!caps.contains(&0), "per-principal caps must not be zero"),
             (
                 !all_zero(&bytes[168..200]) || all_zero(&bytes[200..272]),
-                "a predecessor's fields without its ledger id",
+                "predecessor fields are set without a predecessor ledger ID",
             ),
             (
                 !all_zero(&bytes[168..200]) || all_zero(&bytes[200..272]),
-                "facts of a predecessor that there is not",
+                "predecessor fields are set without a predecessor ledger ID",
             ),
         ];
         match checks.iter().find(|(holds, _)| !holds) {
@@ -164,17 +164,19 @@ impl Genesis {
         let operators = u32_at(bytes, 124) as usize;
         let nodes = u32_at(bytes, 128) as usize;
         if !(1..=MAX_OPERATORS).contains(&operators) || !(1..=MAX_NODES).contains(&nodes) {
-            return Err(Refusal::malformed("not 1 to 16 operators and 1 to 9 nodes"));
+            return Err(Refusal::malformed(
+                "genesis must have 1 to 16 operators and 1 to 9 nodes",
+            ));
         }
         if !(1..=operators).contains(&(self.operator_quorum as usize)) {
             return Err(Refusal::malformed(
-                "operator quorum is not 1 to the operators",
+                "operator quorum must be between 1 and the number of operators",
             ));
         }
         let nodes_at = GENESIS_FIXED_BYTES + 32 * operators;
         if bytes.len() != nodes_at + GENESIS_NODE_BYTES * nodes {
             return Err(Refusal::malformed(
-                "length does not fit operators and nodes",
+                "genesis length does not match its operator and node counts",
             ));
         }
         for chunk in bytes[GENESIS_FIXED_BYTES..nodes_at].chunks_exact(32) {
@@ -190,7 +192,7 @@ impl Genesis {
     fn check_members(&self) -> Result<(), Refusal> {
         if !self.operators.windows(2).all(|pair| pair[0] < pair[1]) {
             return Err(Refusal::malformed(
-                "operator keys are not ascending and distinct",
+                "operator keys must be sorted and distinct",
             ));
         }
         if !self
@@ -198,14 +200,16 @@ impl Genesis {
             .windows(2)
             .all(|pair| pair[0].raft_id < pair[1].raft_id)
         {
-            return Err(Refusal::malformed("nodes are not ascending by Raft id"));
+            return Err(Refusal::malformed(
+                "nodes must be sorted by Raft ID, without duplicates",
+            ));
         }
         let mut keys: Vec<&Key32> = self.operators.iter().collect();
         keys.extend(self.nodes.iter().map(|node| &node.ledger_key));
         if !keys.iter().all(|key| key_is_acceptable(key)) {
             return Err(Refusal::new(
                 Code::BadKey,
-                "an operator or ledger key is not acceptable",
+                "invalid operator key or node ledger key",
             ));
         }
         let count = keys.len();
@@ -228,7 +232,7 @@ fn parse_origin(field: &[u8]) -> Result<String, Refusal> {
     if !(1..=MAX_ORIGIN_BYTES).contains(&length) || !all_zero(padding) || !text.iter().all(allowed)
     {
         return Err(Refusal::malformed(
-            "origin is not 1 to 63 of a-z 0-9 . - /, zero-padded",
+            "origin must be 1 to 63 characters of a-z 0-9 . - /, zero-padded",
         ));
     }
     Ok(text.iter().map(|&byte| char::from(byte)).collect())
@@ -237,7 +241,7 @@ fn parse_origin(field: &[u8]) -> Result<String, Refusal> {
 fn parse_node(bytes: &[u8]) -> Result<GenesisNode, Refusal> {
     let raft_id = u64_at(bytes, 0);
     if !(1..=MAX_RAFT_ID).contains(&raft_id) {
-        return Err(Refusal::malformed("a Raft id is not 1 to 65535"));
+        return Err(Refusal::malformed("Raft ID must be 1 to 65535"));
     }
     if !all_zero(&bytes[104..]) {
         return Err(Refusal::malformed("reserved bytes of a node are not zero"));

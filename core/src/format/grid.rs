@@ -35,9 +35,9 @@ pub fn check_grid_shape(envelope: EnvelopeView<'_>) -> Result<(), Refusal> {
         let is_cont = record.kind() == kind::CONT;
         if is_cont != (conts_due > 0) {
             let what = if is_cont {
-                "a CONT behind no head"
+                "unexpected CONT record"
             } else {
-                "a CONT is missing before"
+                "expected a CONT record"
             };
             return Err(Refusal::malformed(format!("record {index}: {what}")));
         }
@@ -45,7 +45,7 @@ pub fn check_grid_shape(envelope: EnvelopeView<'_>) -> Result<(), Refusal> {
             conts_due -= 1;
             if !record.is_zero(2, 8) {
                 return Err(Refusal::malformed(format!(
-                    "record {index}: fixed bytes of a CONT"
+                    "record {index}: reserved bytes of a CONT are not zero"
                 )));
             }
         } else {
@@ -67,7 +67,9 @@ pub fn check_grid_shape(envelope: EnvelopeView<'_>) -> Result<(), Refusal> {
         }
     }
     if conts_due > 0 {
-        return Err(Refusal::malformed("CONTs of the last head are missing"));
+        return Err(Refusal::malformed(
+            "the last head record is missing CONT records",
+        ));
     }
     Ok(())
 }

@@ -76,7 +76,7 @@ pub(super) fn check_row(
     reserved: &[(usize, usize)],
 ) -> Result<(), RowError> {
     if row.len() != bytes {
-        return Err(RowError("a row has the wrong length".to_owned()));
+        return Err(RowError("invalid row length".to_owned()));
     }
     if !reserved
         .iter()

@@ -12,11 +12,11 @@ pub const CUT_BYTES: usize = 64 + RECORD_BYTES;
 /// The reason why records could not be extracted from a block.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CutError {
-    #[error("no block: {0}")]
+    #[error("invalid block: {0}")]
     NoBlock(String),
     #[error("sequence number {0} is not in the block")]
     Outside(u64),
-    #[error("the record at {0} names more CONTs than its envelope has behind it")]
+    #[error("record {0} declares more CONT records than follow it in its envelope")]
     NoConts(u64),
 }
 

@@ -26,7 +26,7 @@ pub const EACH: u8 = 1;
 
 /// The reason why a history page is corrupt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("a page of the history index is damaged: {0}")]
+#[error("corrupt history index page: {0}")]
 pub struct PageError(pub &'static str);
 
 /// Appends `value` as an unsigned LEB128 varint.
@@ -44,11 +44,11 @@ fn take_varint(bytes: &mut &[u8]) -> Result<u64, PageError> {
     let (mut value, mut shift) = (0_u64, 0);
     loop {
         let Some((&byte, rest)) = bytes.split_first() else {
-            return Err(PageError("a number is cut off"));
+            return Err(PageError("truncated varint"));
         };
         *bytes = rest;
         if shift == 63 && byte > 1 || shift > 63 {
-            return Err(PageError("a number leaves 64 bits"));
+            return Err(PageError("varint overflows 64 bits"));
         }
         value |= u64::from(byte & 0x7F) << shift;
         if byte < 0x80 {
@@ -72,7 +72,7 @@ impl<'a> PageView<'a> {
     /// [`PageError`] if the header or the directory size is invalid.
     pub fn parse(bytes: &'a [u8]) -> Result<Self, PageError> {
         if bytes.len() < HEADER_BYTES {
-            return Err(PageError("shorter than its header"));
+            return Err(PageError("truncated header"));
         }
         if u16_at(bytes, 0) != VERSION || u16_at(bytes, 2) != 0 {
             return Err(PageError("unknown version"));
@@ -82,7 +82,7 @@ impl<'a> PageView<'a> {
         let bodies = directory.and_then(|size| size.checked_add(HEADER_BYTES));
         match bodies {
             Some(bodies) if count > 0 && bodies <= bytes.len() => Ok(Self { bytes, count }),
-            _ => Err(PageError("its directory does not fit")),
+            _ => Err(PageError("invalid directory size")),
         }
     }
 
@@ -128,12 +128,12 @@ impl<'a> PageView<'a> {
     /// [`PageError`] if the entry is corrupt. `call` may already have been called.
     pub fn each(self, index: usize, mut call: impl FnMut(u64, u8)) -> Result<(), PageError> {
         let body = self.bytes.get(self.offset(index)..self.offset(index + 1));
-        let mut body = body.ok_or(PageError("an entry leaves the page"))?;
+        let mut body = body.ok_or(PageError("entry offset out of bounds"))?;
         let count = take_varint(&mut body)? as usize;
-        let (&form, rest) = body.split_first().ok_or(PageError("an entry is cut off"))?;
+        let (&form, rest) = body.split_first().ok_or(PageError("truncated entry"))?;
         body = rest;
         if count == 0 || count > body.len() {
-            return Err(PageError("an entry has another length than it says"));
+            return Err(PageError("invalid posting count"));
         }
         let (uniform, tags) = match form {
             UNIFORM => {
@@ -146,23 +146,23 @@ impl<'a> PageView<'a> {
                 body = deltas;
                 (0, tags)
             }
-            _ => return Err(PageError("an entry of unknown form")),
+            _ => return Err(PageError("unknown entry encoding")),
         };
         let mut sequence = self.base();
         for position in 0..count {
             let step = take_varint(&mut body)?;
             if position > 0 && step == 0 {
-                return Err(PageError("a sequence number stands twice"));
+                return Err(PageError("duplicate sequence number"));
             }
             sequence = sequence
                 .checked_add(step)
-                .ok_or(PageError("a sequence number leaves 64 bits"))?;
+                .ok_or(PageError("sequence number overflows 64 bits"))?;
             call(sequence, tags.get(position).copied().unwrap_or(uniform));
         }
         if body.is_empty() {
             Ok(())
         } else {
-            Err(PageError("bytes behind an entry"))
+            Err(PageError("trailing bytes after an entry"))
         }
     }
 }

@@ -36,7 +36,9 @@ pub fn keyed_pages<'py>(py: Python<'py>, pages: &[Page]) -> KeyedPages<'py> {
 
 fn numbers(bytes: &[u8], what: &str) -> PyResult<Vec<u64>> {
     if bytes.len() % 8 != 0 {
-        return Err(PyValueError::new_err(format!("{what} are 8 bytes each")));
+        return Err(PyValueError::new_err(format!(
+            "{what} must be 8 bytes each"
+        )));
     }
     Ok((0..bytes.len())
         .step_by(8)
@@ -46,7 +48,7 @@ fn numbers(bytes: &[u8], what: &str) -> PyResult<Vec<u64>> {
 
 fn tag_set(bytes: &[u8]) -> PyResult<[bool; 256]> {
     if bytes.len() != TAG_SET_BYTES {
-        return Err(PyValueError::new_err("a set of tags has 32 bytes"));
+        return Err(PyValueError::new_err("tag set must be 32 bytes"));
     }
     Ok(std::array::from_fn(|tag| {
         bytes[tag / 8] >> (tag % 8) & 1 == 1
@@ -103,10 +105,12 @@ impl PySearch {
     ) -> PyResult<Self> {
         let account = account[..]
             .try_into()
-            .map_err(|_| PyValueError::new_err("an account has 16 bytes"))?;
+            .map_err(|_| PyValueError::new_err("account ID must be 16 bytes"))?;
         let listed = numbers(&listed, "sequence numbers")?;
         if !listed.is_sorted() {
-            return Err(PyValueError::new_err("listed sequence numbers ascend"));
+            return Err(PyValueError::new_err(
+                "listed sequence numbers must be ascending",
+            ));
         }
         let accept = Accept {
             always: tag_set(&always)?,
@@ -175,7 +179,7 @@ impl PyMerge {
     fn with<T>(&self, call: impl FnOnce(&mut Merge) -> PyResult<T>) -> PyResult<T> {
         let mut guard = self.inner.lock();
         let merge = guard.as_mut();
-        call(merge.ok_or_else(|| PyValueError::new_err("the merge has finished"))?)
+        call(merge.ok_or_else(|| PyValueError::new_err("the merge has already finished"))?)
     }
 }
 
@@ -192,7 +196,7 @@ impl PyMerge {
     #[pyo3(signature = (input, page))]
     fn feed(&self, input: usize, page: Option<PyBackedBytes>) -> PyResult<()> {
         if input >= self.input_count {
-            return Err(PyIndexError::new_err("no such input"));
+            return Err(PyIndexError::new_err("input index out of range"));
         }
         let page = page.map(|page| page.to_vec());
         self.with(|merge| Ok(merge.feed(input, page)?))
@@ -213,7 +217,7 @@ impl PyMerge {
 
     fn finish<'py>(&self, py: Python<'py>) -> PyResult<KeyedPages<'py>> {
         let merge = self.inner.lock().take();
-        let merge = merge.ok_or_else(|| PyValueError::new_err("the merge has finished"))?;
+        let merge = merge.ok_or_else(|| PyValueError::new_err("the merge has already finished"))?;
         let pages = py.detach(|| merge.finish());
         Ok(keyed_pages(py, &pages))
     }

@@ -56,7 +56,10 @@ fn read(pages: &[Page]) -> Postings {
                 if entry == 0 && found.is_empty() {
                     assert_eq!((page.account, page.sequence), (account, sequence));
                 }
-                assert!(before < Some((account, sequence)), "in order, each once");
+                assert!(
+                    before < Some((account, sequence)),
+                    "postings must be sorted and unique"
+                );
                 before = Some((account, sequence));
                 found.insert((account, sequence), tag);
             };
@@ -229,24 +232,18 @@ fn broken_pages_are_told_apart() {
         search.page(bytes).err().map(|error| error.0)
     };
     assert_eq!(error(&page), None);
-    assert_eq!(error(&page[..15]), Some("shorter than its header"));
-    assert_eq!(error(&page[..20]), Some("its directory does not fit"));
-    assert_eq!(error(&page[..page.len() - 1]), Some("a number is cut off"));
+    assert_eq!(error(&page[..15]), Some("truncated header"));
+    assert_eq!(error(&page[..20]), Some("invalid directory size"));
+    assert_eq!(error(&page[..page.len() - 1]), Some("truncated varint"));
     let with = |at: usize, byte: u8| {
         let mut bytes = page.clone();
         bytes[at] = byte;
         error(&bytes)
     };
     assert_eq!(with(0, 2), Some("unknown version"));
-    assert_eq!(with(32, 200), Some("an entry leaves the page"));
-    assert_eq!(
-        with(36, 0),
-        Some("an entry has another length than it says")
-    );
-    assert_eq!(with(36, 1), Some("bytes behind an entry"));
-    assert_eq!(with(37, 9), Some("an entry of unknown form"));
-    assert_eq!(
-        with(page.len() - 1, 0),
-        Some("a sequence number stands twice")
-    );
+    assert_eq!(with(32, 200), Some("entry offset out of bounds"));
+    assert_eq!(with(36, 0), Some("invalid posting count"));
+    assert_eq!(with(36, 1), Some("trailing bytes after an entry"));
+    assert_eq!(with(37, 9), Some("unknown entry encoding"));
+    assert_eq!(with(page.len() - 1, 0), Some("duplicate sequence number"));
 }

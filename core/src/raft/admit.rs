@@ -65,7 +65,10 @@ pub fn admit(
     }
     let kind = message.get_msg_type();
     if message.term > raft.term.saturating_add(MAX_TERM_JUMP) {
-        return refuse("term_jump", format!("{} to {}", raft.term, message.term));
+        return refuse(
+            "term_jump",
+            format!("term jumps from {} to {}", raft.term, message.term),
+        );
     }
     if kind != MsgReadIndex && message.term < raft.term {
         return Ok(Verdict::Step); // raft-rs drops it or replies with the newer term.
@@ -79,7 +82,13 @@ pub fn admit(
             check_only_leader(raft, message)?;
             let last = raft.raft_log.last_index();
             if message.commit > last {
-                return refuse("commit", format!("{} in a log of {last}", message.commit));
+                return refuse(
+                    "commit",
+                    format!(
+                        "commit index {} is past the last log index {last}",
+                        message.commit
+                    ),
+                );
             }
             Ok(Verdict::Step)
         }
@@ -94,7 +103,7 @@ pub fn admit(
         }
         MsgReadIndex => {
             if reads::owner(&message.entries[0].data) != Some(sender) {
-                return refuse("read_context", "not the sender's");
+                return refuse("read_context", "read context does not belong to the sender");
             }
             let room = raft.pending_read_count() < MAX_PENDING_READS;
             Ok(step_if(room && raft.state == StateRole::Leader))
@@ -117,7 +126,10 @@ fn check_address(raft: &Raft<LogStore>, sender: u64, message: &Message) -> Admis
         return refuse("misdirected", format!("to {}", message.to));
     }
     if message.from != sender {
-        return refuse("forged", format!("{sender} wrote as {}", message.from));
+        return refuse(
+            "forged",
+            format!("node {sender} claims to be node {}", message.from),
+        );
     }
     let is_answer = matches!(
         message.get_msg_type(),
@@ -138,7 +150,10 @@ fn check_only_leader(raft: &Raft<LogStore>, message: &Message) -> Admission {
     if message.term == raft.term && known != 0 && known != message.from {
         return refuse(
             "two_leaders",
-            format!("{known} and {} in term {}", message.from, message.term),
+            format!(
+                "nodes {known} and {} both claim to lead term {}",
+                message.from, message.term
+            ),
         );
     }
     Ok(Verdict::Step)
@@ -162,7 +177,8 @@ fn check_committed(raft: &Raft<LogStore>, message: &Message) -> Admission {
         return refuse(
             "committed_conflict",
             format!(
-                "append after ({}, term {}) against commit ({commit}, term {commit_term})",
+                "append after ({}, term {}) conflicts with commit ({commit}, term \
+                     {commit_term})",
                 message.index, message.log_term
             ),
         );
@@ -176,7 +192,13 @@ fn admit_append_response(raft: &Raft<LogStore>, message: &mut Message) -> Admiss
     }
     let last = raft.raft_log.last_index();
     if message.index > last {
-        return refuse("ack", format!("{} in a log of {last}", message.index));
+        return refuse(
+            "ack",
+            format!(
+                "acknowledged index {} is past the last log index {last}",
+                message.index
+            ),
+        );
     }
     if !message.reject {
         return Ok(Verdict::Step);
@@ -206,7 +228,7 @@ fn admit_vote(raft: &Raft<LogStore>, vote_durable: bool, message: &Message) -> A
         return Ok(Verdict::Step);
     }
     if !vote_durable || raft.raft_log.persisted != raft.raft_log.last_index() {
-        return refuse("unasked_vote", "granted before the request was sent");
+        return refuse("unasked_vote", "vote granted before it was requested");
     }
     Ok(Verdict::Step)
 }

@@ -418,7 +418,7 @@ impl PyRaftCore {
             let last = self.engine.raft().raft_log.last_index();
             refused(
                 py,
-                &Refusal::Invalid(format!("index {index} beyond the log's end {last}")),
+                &Refusal::Invalid(format!("index {index} is past the last log index {last}")),
             )
         })
     }

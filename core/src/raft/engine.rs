@@ -217,7 +217,10 @@ impl RaftEngine {
     /// is empty (reserved for Raft's no-op) or exceeds [`MAX_PAYLOAD_BYTES`].
     pub fn propose(&mut self, payload: Bytes) -> Result<(u64, u64), Refusal> {
         if payload.is_empty() || payload.len() > MAX_PAYLOAD_BYTES {
-            return invalid(format!("payload of {} bytes", payload.len()));
+            return invalid(format!(
+                "payload of {} bytes is empty or too large",
+                payload.len()
+            ));
         }
         self.require_leader()?;
         if self.raw.raft.lead_transferee.is_some() {
@@ -234,7 +237,7 @@ impl RaftEngine {
         self.raw
             .raft
             .step(message)
-            .map_err(|_| Refusal::ProposalDropped("too much is uncommitted"))?;
+            .map_err(|_| Refusal::ProposalDropped("too many uncommitted bytes"))?;
         Ok((self.raw.raft.term, self.raw.raft.raft_log.last_index()))
     }
 
@@ -256,7 +259,10 @@ impl RaftEngine {
     /// exceeds [`MAX_READ_CONTEXT_BYTES`].
     pub fn read_index(&mut self, context: &[u8]) -> Result<(), Refusal> {
         if context.len() > MAX_READ_CONTEXT_BYTES {
-            return invalid(format!("read context of {} bytes", context.len()));
+            return invalid(format!(
+                "read context of {} bytes is too large",
+                context.len()
+            ));
         }
         let raft = &self.raw.raft;
         if raft.leader_id == 0 {
@@ -381,7 +387,7 @@ impl RaftEngine {
     pub fn on_persist(&mut self, number: u64) -> Result<(), Refusal> {
         if number < self.persisted_number || number > self.ready_number {
             return invalid(format!(
-                "persisted {number} outside [{}, {}]",
+                "persisted number {number} is outside [{}, {}]",
                 self.persisted_number, self.ready_number
             ));
         }
@@ -401,7 +407,7 @@ impl RaftEngine {
         let applied = self.raw.raft.raft_log.applied;
         if index < applied || index > self.commit_handed_out {
             return invalid(format!(
-                "applied {index} outside [{applied}, {}]",
+                "applied index {index} is outside [{applied}, {}]",
                 self.commit_handed_out
             ));
         }
@@ -426,7 +432,10 @@ impl RaftEngine {
     pub fn set_election_timeout(&mut self, ticks: usize) -> Result<(), Refusal> {
         let base = self.raw.raft.election_timeout();
         if !(base..2 * base).contains(&ticks) {
-            return invalid(format!("{ticks} ticks outside [{base}, {})", 2 * base));
+            return invalid(format!(
+                "election timeout of {ticks} ticks is outside [{base}, {})",
+                2 * base
+            ));
         }
         self.raw.raft.set_randomized_election_timeout(ticks);
         Ok(())

@@ -42,14 +42,17 @@ impl RaftEngine {
             let fits = entry.index == expected && store.term_of(expected) == Some(entry.term);
             if !fits || entry.get_entry_type() != EntryType::EntryNormal {
                 return invalid(format!(
-                    "({}, term {}) is not the entry at {expected}",
+                    "fetched entry ({}, term {}) does not match the log at index \
+                         {expected}",
                     entry.index, entry.term
                 ));
             }
             bytes += entry.data.len() as u64;
         }
         if entries.len() > 1 && bytes > FETCH_BYTES {
-            return invalid(format!("piece of {bytes} bytes"));
+            return invalid(format!(
+                "fetched entries total {bytes} bytes, which exceeds the limit"
+            ));
         }
         let Some(last) = entries.last().map(|entry| entry.index) else {
             return Ok(());

@@ -141,7 +141,11 @@ pub fn encoded_len(message: &Message) -> usize {
 /// If `out` has the wrong length or exceeds [`MAX_FRAME_BYTES`]. The limits on payloads and on
 /// `max_size_per_msg` rule out the latter.
 pub fn encode_into(message: &Message, out: &mut [u8]) {
-    assert!(out.len() <= MAX_FRAME_BYTES, "frame of {} bytes", out.len());
+    assert!(
+        out.len() <= MAX_FRAME_BYTES,
+        "frame of {} bytes is too large",
+        out.len()
+    );
     let context = wire_context(message);
     let entries = wire_entries(message);
     let mut writer = Writer { out, at: 0 };
@@ -201,16 +205,19 @@ pub fn decode(frame: &Bytes) -> Result<Message, FrameError> {
         return refuse("oversized", format!("{} bytes", frame.len()));
     }
     if frame.len() < HEADER_BYTES {
-        return refuse("torn", format!("{} bytes, no header", frame.len()));
+        return refuse(
+            "torn",
+            format!("frame of {} bytes is shorter than its header", frame.len()),
+        );
     }
     if &frame[..4] != MAGIC {
-        return refuse("magic", "not a Raft frame of this version");
+        return refuse("magic", "invalid magic or unsupported frame version");
     }
     let Some(kind) = network_type(frame[4]) else {
-        return refuse("type", format!("message type {}", frame[4]));
+        return refuse("type", format!("unsupported message type {}", frame[4]));
     };
     if frame[5] & !FLAG_REJECT != 0 || frame[12..16] != [0; 4] {
-        return refuse("reserved", "unknown flag or reserved byte");
+        return refuse("reserved", "unknown flag or nonzero reserved byte");
     }
     let context_len = usize::from(u16::from_le_bytes([frame[6], frame[7]]));
     let entry_count = u32_at(frame, 8) as usize;
@@ -228,7 +235,7 @@ pub fn decode(frame: &Bytes) -> Result<Message, FrameError> {
     check_header(&message, context_len, entry_count)?;
     let context_end = HEADER_BYTES + context_len;
     if context_end > frame.len() {
-        return refuse("torn", "inside the context");
+        return refuse("torn", "truncated context");
     }
     set_context(&mut message, frame.slice(HEADER_BYTES..context_end));
     let entries = decode_entries(frame, context_end, entry_count, &message)?;
@@ -279,21 +286,27 @@ fn check_header(
         message.reject_hint,
     ];
     if words.iter().any(|word| *word > MAX_INDEX) {
-        return refuse("range", "term or index beyond the limit");
+        return refuse("range", "term or index exceeds the limit");
     }
     if message.from == 0 || message.to == 0 || message.from == message.to {
         return refuse(
             "address",
-            format!("from {} to {}", message.from, message.to),
+            format!("invalid node IDs: from {} to {}", message.from, message.to),
         );
     }
     // raft-rs treats term 0 as a local message and skips all term checks. Only a forwarded
     // ReadIndex has no term.
     if (message.term == 0) != (kind == MsgReadIndex) {
-        return refuse("term", format!("term {} for {kind:?}", message.term));
+        return refuse(
+            "term",
+            format!("invalid term {} for {kind:?}", message.term),
+        );
     }
     if entry_count != 0 && kind != MsgAppend {
-        return refuse("entries", format!("{entry_count} entries in {kind:?}"));
+        return refuse(
+            "entries",
+            format!("unexpected {entry_count} entries in {kind:?}"),
+        );
     }
     let context_ok = match kind {
         MsgReadIndex | MsgReadIndexResp => (1..=MAX_CONTEXT_BYTES).contains(&context_len),
@@ -302,18 +315,24 @@ fn check_header(
         _ => context_len == 0,
     };
     if !context_ok {
-        return refuse("context", format!("{context_len} bytes in {kind:?}"));
+        return refuse(
+            "context",
+            format!("invalid context length {context_len} for {kind:?}"),
+        );
     }
     let names_entry = matches!(kind, MsgAppend | MsgRequestVote | MsgRequestPreVote);
     if names_entry && (message.index == 0) != (message.log_term == 0) {
         // raft-rs reports term 0 for indexes past its log, so this would match a missing entry.
         return refuse(
             "log_term",
-            format!("index {} log term {}", message.index, message.log_term),
+            format!(
+                "index {} is inconsistent with log term {}",
+                message.index, message.log_term
+            ),
         );
     }
     if kind == MsgAppendResponse && message.reject && message.reject_hint > message.index {
-        return refuse("reject_hint", "hint above the rejected index");
+        return refuse("reject_hint", "reject hint exceeds the rejected index");
     }
     Ok(())
 }
@@ -328,14 +347,14 @@ fn decode_entries(
         || message.context.is_empty()
         || &message.context[..] == CAMPAIGN_TRANSFER;
     if !context_ok {
-        return refuse("context", "unknown mark in a vote");
+        return refuse("context", "unknown context in a vote request");
     }
     let Some(mut at) = count
         .checked_mul(ENTRY_HEADER_BYTES)
         .and_then(|bytes| bytes.checked_add(table))
         .filter(|end| *end <= frame.len())
     else {
-        return refuse("torn", "inside the entry table");
+        return refuse("torn", "truncated entry table");
     };
     let mut entries = Vec::with_capacity(count);
     let mut previous_term = message.log_term;
@@ -347,13 +366,16 @@ fn decode_entries(
             return refuse("entry_type", format!("entry {i}"));
         }
         if term == 0 || term < previous_term || term > message.term {
-            return refuse("entry_term", format!("entry {i} has term {term}"));
+            return refuse("entry_term", format!("entry {i} has invalid term {term}"));
         }
         if len > MAX_PAYLOAD_BYTES {
-            return refuse("oversized", format!("entry {i} has {len} bytes"));
+            return refuse(
+                "oversized",
+                format!("entry {i} has {len} bytes, which exceeds the limit"),
+            );
         }
         if len > frame.len() - at {
-            return refuse("torn", format!("inside entry {i}"));
+            return refuse("torn", format!("entry {i} is truncated"));
         }
         previous_term = term;
         entries.push(Entry {

@@ -23,7 +23,7 @@ fn change(
     use ConfChangeType::*;
     let ([voted, learned], [vote, learn]) = (before, after);
     if vote.is_empty() || !vote.is_disjoint(learn) || vote.contains(&0) || learn.contains(&0) {
-        return invalid("members must be distinct, not 0, and one must vote");
+        return invalid("member IDs must be distinct and nonzero, with at least one voter");
     }
     let mut changes = Vec::new();
     changes.extend(vote.difference(voted).map(|id| (*id, AddNode)));
@@ -34,17 +34,20 @@ fn change(
     match changes[..] {
         [] => Ok(None),
         [(id, AddNode)] if !learned.contains(&id) => invalid(format!(
-            "node {id} cannot vote before it has been a learner"
+            "node {id} must be a learner before it can become a voter"
         )),
         [(id, AddLearnerNode)] if voted.contains(&id) => {
-            invalid(format!("node {id} votes and cannot become a learner"))
+            invalid(format!("node {id} is a voter and cannot become a learner"))
         }
         [(node_id, change_type)] => Ok(Some(ConfChange {
             node_id,
             change_type,
             ..ConfChange::default()
         })),
-        _ => invalid(format!("{} nodes change at once", changes.len())),
+        _ => invalid(format!(
+            "{} nodes change at once, but only one may",
+            changes.len()
+        )),
     }
 }
 

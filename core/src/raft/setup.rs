@@ -80,10 +80,10 @@ impl Setup {
         members.sort_unstable();
         let unique = members.windows(2).all(|pair| pair[0] != pair[1]);
         if !unique || self.voters.is_empty() || members.contains(&0) {
-            return invalid("members must be distinct, not 0, and one must vote");
+            return invalid("member IDs must be distinct and nonzero, with at least one voter");
         }
         if self.id == 0 {
-            return invalid("a node's id is not 0");
+            return invalid("node ID must not be 0");
         }
         let bounds = [
             (self.max_size_per_msg, MAX_SIZE_PER_MSG, "max_size_per_msg"),
@@ -103,15 +103,20 @@ impl Setup {
         ];
         for (value, most, name) in bounds {
             if value > most {
-                return invalid(format!("{name} is {value}, more than {most}"));
+                return invalid(format!(
+                    "{name} is {value}, more than the maximum of {most}"
+                ));
             }
         }
         let last_term = self.term_runs.last().map_or(0, |run| run.1);
         if self.term < last_term {
-            return invalid(format!("term {} below the log's {last_term}", self.term));
+            return invalid(format!(
+                "term {} is below the log's last term {last_term}",
+                self.term
+            ));
         }
         if (self.tail.len() as u64) < self.last_index - self.applied {
-            return invalid("the tail must cover everything above the applied index");
+            return invalid("the tail must include all entries above the applied index");
         }
         Ok(())
     }

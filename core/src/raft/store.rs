@@ -86,10 +86,10 @@ impl LogStore {
     ) -> std::result::Result<Self, String> {
         let ordered = runs.windows(2).all(|w| w[0].0 < w[1].0 && w[0].1 < w[1].1);
         if !ordered || runs.first().is_some_and(|run| run.0 != 1 || run.1 == 0) {
-            return Err("term runs must start at index 1 and rise in index and term".into());
+            return Err("term runs must start at index 1 and increase in index and term".into());
         }
         if (last_index == 0) != runs.is_empty() || runs.last().is_some_and(|r| r.0 > last_index) {
-            return Err("term runs and last index disagree".into());
+            return Err("term runs do not match the last index".into());
         }
         let mut store = Self {
             hard_state,
@@ -105,7 +105,8 @@ impl LogStore {
         for (expected, entry) in (first..).zip(tail) {
             if entry.index != expected || store.term_of(expected) != Some(entry.term) {
                 return Err(format!(
-                    "tail entry ({}, term {}) does not fit the log at {expected}",
+                    "tail entry ({}, term {}) does not match the log at index \
+                         {expected}",
                     entry.index, entry.term
                 ));
             }
@@ -113,7 +114,7 @@ impl LogStore {
             store.tail.push_back(entry);
         }
         if store.tail.len() as u64 > last_index {
-            return Err("more tail entries than the log has".into());
+            return Err("the tail has more entries than the log".into());
         }
         Ok(store)
     }
@@ -173,7 +174,7 @@ impl LogStore {
         };
         assert!(
             self.tail_first() <= first && first <= self.last_index + 1,
-            "append at {first} to a tail [{}, {}]",
+            "append at {first} is outside the tail [{}, {}]",
             self.tail_first(),
             self.last_index
         );
@@ -185,7 +186,7 @@ impl LogStore {
             self.runs.pop();
         }
         for entry in entries {
-            assert_eq!(entry.index, self.last_index + 1, "hole in appended entries");
+            assert_eq!(entry.index, self.last_index + 1, "gap in appended entries");
             if self.runs.last().is_none_or(|run| run.1 != entry.term) {
                 self.runs.push((entry.index, entry.term));
             }

@@ -134,7 +134,11 @@ impl RaftMessageType {
             MessageType::MsgReadIndexResp => Self::ReadIndexResponse,
             MessageType::MsgRequestPreVote => Self::RequestPreVote,
             MessageType::MsgRequestPreVoteResponse => Self::RequestPreVoteResponse,
-            other => return Err(PyValueError::new_err(format!("local message {other:?}"))),
+            other => {
+                return Err(PyValueError::new_err(format!(
+                    "unexpected local message type {other:?}"
+                )))
+            }
         })
     }
 }

@@ -64,8 +64,8 @@ fn whole<'py>(
     before: Option<Sealed>,
     records: &[u8],
 ) -> PyResult<Bound<'py, PyBytes>> {
-    let before =
-        before.ok_or_else(|| PyValueError::new_err("not 1 to 8,190 records of 128 bytes"))?;
+    let before = before
+        .ok_or_else(|| PyValueError::new_err("expected 1 to 8,190 records of 128 bytes each"))?;
     PyBytes::new_with(py, before.len() + records.len(), |out| {
         let (head, rest) = out.split_at_mut(before.len());
         head.copy_from_slice(&before);

@@ -18,7 +18,7 @@ fn check_leaves(data: &[u8], leaf_bytes: usize) -> PyResult<()> {
 fn hash32(bytes: &[u8]) -> PyResult<Hash32> {
     bytes
         .try_into()
-        .map_err(|_| PyValueError::new_err("a hash has 32 bytes"))
+        .map_err(|_| PyValueError::new_err("hash must be 32 bytes"))
 }
 
 #[pyfunction]
@@ -41,7 +41,7 @@ fn tree_subtree_roots<'py>(
     width: usize,
 ) -> PyResult<Bound<'py, PyBytes>> {
     if !width.is_power_of_two() || hashes.len() % 32 != 0 || hashes.len() / 32 % width != 0 {
-        let message = "the hashes are not those of whole subtrees";
+        let message = "hashes must form complete subtrees whose width is a power of two";
         return Err(PyValueError::new_err(message));
     }
     let level = hashes
@@ -62,7 +62,7 @@ fn tree_inclusion_paths<'py>(
     check_leaves(&data, leaf_bytes)?;
     let paths = py
         .detach(|| super::inclusion_paths(super::leaf_hashes(&data, leaf_bytes), &indices))
-        .ok_or_else(|| PyIndexError::new_err("no leaf with this index"))?;
+        .ok_or_else(|| PyIndexError::new_err("leaf index out of range"))?;
     let as_bytes = |path: &Vec<Hash32>| PyBytes::new(py, path.as_flattened());
     Ok(paths.iter().map(as_bytes).collect())
 }
@@ -76,7 +76,9 @@ fn tree_verify_inclusion(
     root: PyBackedBytes,
 ) -> PyResult<bool> {
     if path.len() % 32 != 0 {
-        return Err(PyValueError::new_err("a path is a whole number of hashes"));
+        return Err(PyValueError::new_err(
+            "path length must be a multiple of 32 bytes",
+        ));
     }
     let nodes: Vec<Hash32> = path.chunks_exact(32).map(hash32).collect::<PyResult<_>>()?;
     let (leaf_hash, root) = (hash32(&leaf_hash)?, hash32(&root)?);

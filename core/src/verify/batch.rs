@@ -311,10 +311,13 @@ mod tests {
     fn the_batch_equation_holds_for_good_and_only_for_good() {
         for count in [1, 2, 30, 250] {
             let (mut prepared, keys) = signed(count);
-            assert!(batch_holds(&prepared, &keys), "{count} good ones");
+            assert!(batch_holds(&prepared, &keys), "{count} valid signatures");
             assert!(prepared.iter().all(|one| single_holds(one, &keys)));
             prepared[0].s += Scalar::ONE;
-            assert!(!batch_holds(&prepared, &keys), "a bad one among {count}");
+            assert!(
+                !batch_holds(&prepared, &keys),
+                "one invalid signature among {count}"
+            );
             assert!(!single_holds(&prepared[0], &keys));
         }
     }

@@ -52,21 +52,21 @@ pub fn check_block(
     let header = view.header();
     if header.first_sequence() != context.next_sequence {
         return Err(Refusal::malformed(format!(
-            "the block starts with sequence number {}, not {}",
+            "block starts at sequence number {}, expected {}",
             header.first_sequence(),
             context.next_sequence
         )));
     }
     if header.timestamp_ns() < context.min_timestamp_ns {
         return Err(Refusal::malformed(format!(
-            "the block's timestamp {} is below {}",
+            "block timestamp {} is before the minimum of {}",
             header.timestamp_ns(),
             context.min_timestamp_ns
         )));
     }
     if !context.rules.allow(view, context.ledger_id) {
         return Err(Refusal::malformed(format!(
-            "the block follows version {} of the rules, the log version {}",
+            "block uses rules version {}, but the log is at version {}",
             header.rules_version(),
             context.rules.version
         )));
@@ -86,7 +86,7 @@ pub fn check_block(
         }
     }
     // `BlockView` has already ruled out overflow.
-    let overflow = || Refusal::malformed("sequence number or timestamp leaves 64 bits");
+    let overflow = || Refusal::malformed("sequence number or timestamp overflows 64 bits");
     Ok(CheckedBlock {
         record_count: header.record_count(),
         envelope_count: header.envelope_count(),
@@ -103,7 +103,7 @@ fn check_times(
 ) -> Result<(), Refusal> {
     envelope.check_binding(context.ledger_id, context.max_lifetime_ns)?;
     if envelope.header().id_time_ns() > timestamp_ns.saturating_add(ID_FUTURE_TOLERANCE_NS) {
-        let why = "the id was made more than 5 s after the block's timestamp";
+        let why = "envelope ID timestamp is more than 5 s after the block's timestamp";
         return Err(Refusal::new(Code::IdInFuture, why));
     }
     Ok(())

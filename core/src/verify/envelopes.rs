@@ -71,7 +71,7 @@ fn check_headers(
     verify_batch(&items, Seed { secret, lane }, threads)
         .into_iter()
         .map(|holds| {
-            let why = "the signature of the envelope does not hold";
+            let why = "invalid envelope signature";
             (!holds).then(|| Refusal::new(Code::BadSignature, why))
         })
         .collect()
@@ -134,7 +134,7 @@ fn check_content(envelope: EnvelopeView<'_>, root: &Hash32) -> Result<(), Refusa
     }
     for (index, head, conts) in Heads::new(envelope) {
         if !conts.is_empty() && head.cont_hash() != cont_hash(conts) {
-            let why = format!("record {index}: the hash over its CONTs does not match");
+            let why = format!("record {index}: CONT hash does not match its CONT records");
             return Err(Refusal::malformed(why));
         }
     }
@@ -180,7 +180,7 @@ fn check_registrations(
         .collect();
     let lane = Lane::Possessions;
     let proofs = verify_batch(&items, Seed { secret, lane }, threads);
-    let why = "the proof of possession does not hold";
+    let why = "invalid proof of possession";
     refuse_first(&registrations, &proofs, refusals, Code::BadPossession, why);
     items.len() as u64
 }

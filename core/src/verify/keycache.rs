@@ -70,7 +70,7 @@ mod tests {
             assert!(cache.young.len() + cache.old.len() <= 2 * GENERATION_KEYS);
             assert!(
                 cache.get(&name(0)).is_some(),
-                "key 0 is asked for all the time"
+                "key 0 is used constantly and must stay cached"
             );
         }
         assert!(cache.get(&name(1)).is_none());

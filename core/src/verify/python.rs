@@ -11,9 +11,9 @@ use crate::format::{self, write_block_header, Refusal};
 
 /// Converts bytes to an array of length `N`, or raises `ValueError` naming `what`.
 pub(crate) fn exactly<const N: usize>(bytes: &[u8], what: &str) -> PyResult<[u8; N]> {
-    bytes
-        .try_into()
-        .map_err(|_| PyValueError::new_err(format!("{what} has {N} bytes, not {}", bytes.len())))
+    bytes.try_into().map_err(|_| {
+        PyValueError::new_err(format!("{what} must be {N} bytes, not {}", bytes.len()))
+    })
 }
 
 #[pyfunction]
@@ -154,7 +154,7 @@ fn build_block<'py>(
     rules_version: u16,
 ) -> PyResult<Bound<'py, PyBytes>> {
     let length: usize = bodies.iter().map(|body| body.len()).sum();
-    let too_large = || PyValueError::new_err("more than 1 MiB of envelopes");
+    let too_large = || PyValueError::new_err("block has more than 1 MiB of envelopes");
     if length > MAX_ENVELOPE_BYTES {
         return Err(too_large());
     }

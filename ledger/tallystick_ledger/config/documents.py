@@ -19,30 +19,30 @@ from tallystick_ledger.errors import SavedTextError
 Keys = tuple[str | int, ...]
 
 _QUOTES: Final = dict.fromkeys("“”„‟″«»", '"') | dict.fromkeys("‘’‚‛′`´", "'")  # noqa: RUF001
-_NOT_TWICE: Final = "this key stands here a second time; keep one of them"
-_NO_BACKSLASH: Final = "write \\\\ for a backslash, or / in paths"
+_NOT_TWICE: Final = "duplicate key; keep only one"
+_NO_BACKSLASH: Final = "invalid escape; write \\\\ for a backslash, or / in paths"
 _JSON_REASONS: Final = {
-    "Expecting value": "a value is missing or misspelt; texts stand in double quotes",
-    "Expecting property name enclosed in double quotes": "a key in double quotes is missing",
-    "Expecting ':' delimiter": "a colon is missing before this",
-    "Expecting ',' delimiter": "a comma is missing before this, or the value is misspelt",
-    "Unterminated string starting at": "this text has no closing quotation mark",
-    "Invalid control character at": "a text breaks off here; write line breaks as \\n, tabs as \\t",
+    "Expecting value": "missing or invalid value; strings need double quotes",
+    "Expecting property name enclosed in double quotes": "expected a key in double quotes",
+    "Expecting ':' delimiter": "expected a colon",
+    "Expecting ',' delimiter": "missing comma, or invalid value",
+    "Unterminated string starting at": "missing closing quote for this string",
+    "Invalid control character at": "invalid control character in a string; write line breaks as \\n, tabs as \\t",
     "Invalid \\escape": _NO_BACKSLASH,
-    "Extra data": "the file goes on after its value; it should hold one JSON value",
+    "Extra data": "unexpected data after the JSON value; the file must contain exactly one",
 }
 _TOML_REASONS: Final = {
-    "Invalid value": "a value is missing or misspelt; texts stand in quotes",
-    "Invalid statement": "this is neither a [section] nor a line KEY = VALUE",
-    "Expected '=' after a key in a key/value pair": "an equals sign is missing before this",
-    "Expected newline or end of document after a statement": "the line should end here",
-    "Expected ']' at the end of a table declaration": "a ] is missing here",
+    "Invalid value": "missing or invalid value; strings need quotes",
+    "Invalid statement": "expected a [section] or a KEY = VALUE line",
+    "Expected '=' after a key in a key/value pair": "expected an equals sign",
+    "Expected newline or end of document after a statement": "expected the end of the line",
+    "Expected ']' at the end of a table declaration": "missing ] after the section name",
     "Unescaped '\\' in a string": _NO_BACKSLASH,
     "Invalid hex value": _NO_BACKSLASH,
-    "Illegal character '\\n'": "a text has no closing quotation mark",
-    "Unterminated string": "a text has no closing quotation mark",
-    "Unclosed array": "a list has no closing ]",
-    "Unclosed inline table": "a table has no closing }",
+    "Illegal character '\\n'": "missing closing quote for a string",
+    "Unterminated string": "missing closing quote for a string",
+    "Unclosed array": "missing closing ] for a list",
+    "Unclosed inline table": "missing closing } for an inline table",
     "Cannot overwrite a value": _NOT_TWICE,
 }
 _TOML_PLACE: Final = re.compile(r"(.*) \(at (?:line (\d+), column (\d+)|end of document)\)")
@@ -104,7 +104,9 @@ def parse_json(
         raise SavedTextError(_too_much(error)) from error
     half = next((each for each in _JSON_ESCAPE.finditer(text) if each[1]), None)
     if half is not None:
-        raise SavedTextError(f"{half[0]} is half a character", *place(text[: half.start()]))
+        raise SavedTextError(
+            f"invalid escape {half[0]}: unpaired surrogate", *place(text[: half.start()])
+        )
     return value
 
 
@@ -138,46 +140,46 @@ def _toml_reason(message: str) -> str:
 def _json_reason(text: str, error: json.JSONDecodeError) -> str:
     rest = text[error.pos :]
     if not rest.strip():
-        return "the file ends here, and is not complete; was it cut off?"
+        return "unexpected end of file; it may be truncated"
     if rest.startswith(("//", "/*", "#")):
-        return "JSON has no comments; delete this one"
+        return "JSON does not allow comments; delete this one"
     if error.msg.startswith("Illegal trailing comma"):  # Python 3.13 and later
-        return "delete the comma after the last element"
+        return "trailing comma; delete the comma after the last element"
     if rest[:1] in {"}", "]"} and text[: error.pos].rstrip().endswith(","):
-        return "delete the comma before this"
+        return "trailing comma; delete the comma before this bracket"
     return _stranger(rest) or _JSON_REASONS.get(error.msg, error.msg[:1].lower() + error.msg[1:])
 
 
 def _stranger(rest: str) -> str:
     """Explains a common copy-and-paste mistake at the start of `rest`, if there is one."""
     if rest.startswith("```"):
-        return "this is a code fence; delete it"
+        return "unexpected Markdown code fence; delete it"
     word = _KEYWORD.match(rest)
     if word and not word[0].islower():
-        return f"write {word[0].lower()} in small letters"
+        return f"write {word[0].lower()} in lowercase"
     character = rest[:1]
     plain = _QUOTES.get(character) or unicodedata.normalize("NFKC", character)
     if character.isascii() and character != "`":
         return ""
     if unicodedata.category(character) == "Cf":
-        return f"an invisible character (U+{ord(character):04X}) stands here; delete it"
+        return f"unexpected invisible character (U+{ord(character):04X}); delete it"
     if len(plain) != 1 or not plain.isascii():
         return ""
-    name = unicodedata.name(character, "a character").lower()
-    return f"this is a {name}; type a plain {'space' if plain == ' ' else plain}"
+    name = unicodedata.name(character, "character").lower()
+    return f"unexpected {name}; type a plain {'space' if plain == ' ' else plain}"
 
 
 def _too_much(error: Exception) -> str:
     if isinstance(error, RecursionError):
-        return "it is nested too deeply"
-    return "a number in it has too many digits"
+        return "the file is nested too deeply"
+    return "a number in the file has too many digits"
 
 
 def _no_constant(text: str, name: str) -> NoReturn:
     tokens = (each for each in _JSON_TOKEN.finditer(text) if each[0] in _CONSTANTS)
     found = next(tokens, None)
     spot = place(text[: found.start()]) if found else (0, 0)
-    raise SavedTextError(f"{name} is not a number; write one, or null", *spot)
+    raise SavedTextError(f"invalid number {name}; use a finite number or null", *spot)
 
 
 def _object(text: str, pairs: list[tuple[str, Any]]) -> dict[str, Any]:
@@ -189,7 +191,7 @@ def _object(text: str, pairs: list[tuple[str, Any]]) -> dict[str, Any]:
         if keys in seen:
             raise SavedTextError(f"{_written(keys)}: {_NOT_TWICE}", *place(text[:offset]))
         seen.add(keys)
-    raise SavedTextError("an object has a key twice")
+    raise SavedTextError("duplicate JSON key")
 
 
 def _json_keys(text: str) -> Iterator[tuple[Keys, int]]:

@@ -76,8 +76,8 @@ _OF_KUBERNETES: Final = re.compile(
 _SHOULD: Final = re.compile(r"^\w+ should\b")  # "Input should be greater than 0"
 _ORDER: Final = {"extra_forbidden": 0, "missing": 2}
 _MUST_BE: Final = {
-    "string_type": "text in quotes",
-    "path_type": "text in quotes",
+    "string_type": "a string in quotes",
+    "path_type": "a string in quotes",
     "int_type": "a whole number",
     "int_parsing": "a whole number",
     "int_from_float": "a whole number",
@@ -103,7 +103,7 @@ def misspelt_variable(names: Iterable[str]) -> str:
             continue
         near = max(_KNOWN, key=lambda known: (_likeness(word, known), known))
         if _likeness(word, near) >= 75:
-            return f"{name} is not a setting; did you mean {PREFIX}{near}?"
+            return f"unknown environment variable {name}; did you mean {PREFIX}{near}?"
     return ""
 
 

@@ -24,10 +24,10 @@ _MARKS: Final = (
     (codecs.BOM_UTF16_BE, "utf-16-be"),
 )
 _OTHER_FILES: Final = (
-    (b"\x1f\x8b", "it is compressed with gzip; unpack it first"),
-    (b"PK\x03\x04", "it is a ZIP archive or an Office document; save it as plain text"),
-    (b"%PDF-", "it is a PDF; save it as plain text"),
-    (b"{\\rtf", "it is rich text (RTF); save it as plain text"),
+    (b"\x1f\x8b", "the file is compressed with gzip; unpack it first"),
+    (b"PK\x03\x04", "the file is a ZIP archive or an Office document; save it as plain text"),
+    (b"%PDF-", "the file is a PDF; save it as plain text"),
+    (b"{\\rtf", "the file is rich text (RTF); save it as plain text"),
 )
 _LINE_END: Final = re.compile("\r\n?")
 # Matches text copied from a chat or a README together with its Markdown fence.
@@ -54,7 +54,9 @@ def decode_text(data: bytes) -> str:
         raise SavedTextError(_undecodable(data, encoding, error), *place(before)) from error
     text = _with_newlines(text)
     if "\0" in text:
-        raise SavedTextError("it is not text: a zero byte", *place(text[: text.index("\0")]))
+        raise SavedTextError(
+            "the file is not text: it contains a null byte", *place(text[: text.index("\0")])
+        )
     fenced = _FENCED.match(text)
     return text if fenced is None else f"{fenced[1]}\n{fenced[2]}"
 
@@ -86,10 +88,10 @@ def _encoding(data: bytes) -> tuple[bytes, str]:
 
 def _undecodable(data: bytes, encoding: str, error: UnicodeDecodeError) -> str:
     if encoding != "utf-8":
-        return f"the file is cut off or damaged: this is not {encoding.upper()}"
+        return f"invalid {encoding.upper()}: the file is truncated or corrupt"
     return (
-        "the file is saved in another encoding than UTF-8, such as Windows-1252 (here is the byte "
-        f"{data[error.start]:#04x}); save it as UTF-8"
+        f"invalid UTF-8 (byte {data[error.start]:#04x}): the file uses another encoding, such as "
+        "Windows-1252; save it as UTF-8"
     )
 
 

@@ -44,12 +44,12 @@ class AppliedRows:
     def decode(cls, row: bytes) -> "AppliedRows":
         """Decodes a stored row, raising `ValueError` if its length is inconsistent."""
         if len(row) < HEAD.size:
-            raise ValueError("applied row is torn")
+            raise ValueError("the stored block results are truncated")
         envelope_count, sparse_count, effect_count = HEAD.unpack_from(row)
         at_sparse = HEAD.size + envelope_count * ENVELOPE.size
         at_effects = at_sparse + sparse_count * SPARSE.size
         if len(row) != at_effects + effect_count * EFFECT_BYTES:
-            raise ValueError("applied row has the wrong size")
+            raise ValueError("the size of the stored block results does not match their header")
         entries = list(ENVELOPE.iter_unpack(row[HEAD.size : at_sparse]))
         return cls(
             tuple(code for code, _, _ in entries),

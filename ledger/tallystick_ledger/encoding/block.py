@@ -79,12 +79,12 @@ class BlockHeader:
     def decode(cls, data: bytes | memoryview) -> Self:
         """Decodes a block header, raising `MalformedError` if it is invalid."""
         if len(data) != limits.BLOCK_HEADER_BYTES:
-            raise MalformedError(f"a block header has 64 bytes, not {len(data)}")
+            raise MalformedError(f"invalid block header length: expected 64 bytes, got {len(data)}")
         magic, version, rules, timestamp, first, envelopes, records, body, reserved = (
             _HEADER.unpack(data)
         )
         if magic != MAGIC or version != FORMAT_VERSION:
-            raise MalformedError("magic or format version is not that of a block")
+            raise MalformedError("invalid block header: wrong magic number or format version")
         if reserved != _RESERVED:
             raise MalformedError("reserved bytes of the block header are not zero")
         try:
@@ -92,7 +92,7 @@ class BlockHeader:
                 TimestampNs(timestamp), SequenceNumber(first), envelopes, records, body, rules
             )
         except ValueError as error:
-            raise MalformedError(f"block header: {error}") from error
+            raise MalformedError(f"invalid block header: {error}") from error
 
 
 @dataclass(frozen=True, slots=True)
@@ -119,12 +119,15 @@ def _parse(data: bytes | memoryview) -> tuple[BlockHeader, tuple[Envelope, ...],
     header = BlockHeader.decode(view[: limits.BLOCK_HEADER_BYTES])
     body = view[limits.BLOCK_HEADER_BYTES :]
     if len(body) != header.body_bytes:
-        raise MalformedError(f"the header promises {header.body_bytes} bytes, not {len(body)}")
+        raise MalformedError(
+            f"invalid block body length: expected {header.body_bytes} bytes, got {len(body)}"
+        )
     envelopes = tuple(split_envelopes(body))
     records = sum(envelope.header.record_count for envelope in envelopes)
     if (len(envelopes), records) != (header.envelope_count, header.record_count):
         raise MalformedError(
-            f"{len(envelopes)} envelopes of {records} records, but the header says otherwise"
+            f"the block has {len(envelopes)} envelopes and {records} records, which does not "
+            "match its header"
         )
     return header, envelopes, view
 

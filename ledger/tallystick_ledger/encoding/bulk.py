@@ -179,7 +179,10 @@ class _Grid:
     def put_bytes(self, word: int, name: str, data: bytes, size: int) -> None:
         """Writes `size` bytes of `data` into each record, starting at word offset `word`."""
         if len(data) != size * self._count:
-            raise FieldError(f"{name}: {len(data)} bytes are not {size} for each of {self._count}")
+            raise FieldError(
+                f"{name}: expected {size} bytes for each of {self._count} records, got "
+                f"{len(data)} bytes"
+            )
         source, words = memoryview(data).cast("B").cast("Q"), size // _WORD_BYTES
         for part in range(words):
             self._put_column(word + part, source[part::words])
@@ -187,7 +190,7 @@ class _Grid:
     def put_references(self, word: int, references: bytes | None, *, unique: bool) -> None:
         """Writes the references, which must be non-zero if `unique` is set."""
         if unique:
-            error = RecordError(Code.BAD_FIELD, "UNIQUE needs a reference that is not 0")
+            error = RecordError(Code.BAD_FIELD, "UNIQUE requires a non-zero reference")
             _refuse_zero_ids(_ZERO_ID if references is None else references, error)
         if references is not None:
             self.put_ids(word, "references", references)
@@ -200,17 +203,19 @@ class _Grid:
         """Writes one 128-bit amount into each record, rejecting zero unless allowed."""
         self._require_count(name, values)
         if not may_be_zero and 0 in values:
-            raise RecordError(Code.ZERO_AMOUNT, f"{name}: an amount is zero")
+            raise RecordError(Code.ZERO_AMOUNT, f"{name}: amounts must not be zero")
         try:
             halves = _halves(values)
         except TypeError as error:
-            raise FieldError(f"{name}: a value is no whole number") from error
+            raise FieldError(f"{name}: all values must be integers") from error
         for place, half in enumerate(halves):
             self._put_column(word + place, _words_of(name, half))
 
     def _require_count(self, name: str, values: Numbers) -> None:
         if len(values) != self._count:
-            raise FieldError(f"{name}: {len(values)} values for {self._count} records")
+            raise FieldError(
+                f"{name}: expected {self._count} values, one per record, got {len(values)}"
+            )
 
     def _put_column(self, word: int, column: memoryview) -> None:
         if self._count:
@@ -221,7 +226,7 @@ def _count_of(name: str, data: bytes, size: int) -> int:
     """Returns the number of `size`-byte items in `data`, rejecting a partial item."""
     count, odd = divmod(len(data), size)
     if odd:
-        raise FieldError(f"{name}: {len(data)} bytes are not {size} for each record")
+        raise FieldError(f"{name}: expected a multiple of {size} bytes, got {len(data)}")
     return count
 
 
@@ -240,7 +245,7 @@ def _words_of(name: str, values: Numbers) -> memoryview:
     try:
         return memoryview(struct.pack(f"<{len(values)}Q", *values)).cast("Q")
     except struct.error as error:
-        raise FieldError(f"{name}: a value is no whole number in its range") from error
+        raise FieldError(f"{name}: a value is not an integer or is out of range") from error
 
 
 def _require_different(left: bytes, right: bytes) -> None:
@@ -251,7 +256,7 @@ def _require_different(left: bytes, right: bytes) -> None:
     difference = int.from_bytes(left, "little") ^ int.from_bytes(right, "little")
     _refuse_zero_ids(
         difference.to_bytes(len(left), "little"),
-        RecordError(Code.SELF_TRANSFER, "both sides are one account"),
+        RecordError(Code.SELF_TRANSFER, "the source and destination accounts are the same"),
     )
 
 

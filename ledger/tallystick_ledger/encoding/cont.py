@@ -46,7 +46,10 @@ def encode(content: bytes, nonces: bytes) -> bytes:
     """
     count = cont_count(len(content))
     if count > limits.MAX_CONT_COUNT:
-        raise FieldError(f"{len(content)} bytes need {count} CONTs, at most 64 are allowed")
+        raise FieldError(
+            f"content too long: {len(content)} bytes need {count} CONT records, but at most 64 "
+            "are allowed"
+        )
     require_nonce(nonces, limits.NONCE_BYTES * count)
     records = []
     for index in range(count):
@@ -81,7 +84,9 @@ def content(conts: BytesLike) -> bytes:
         MalformedError: The bytes are not valid CONT records.
     """
     if len(conts) % limits.RECORD_BYTES:
-        raise MalformedError(f"CONTs of {len(conts)} bytes are no multiple of 128")
+        raise MalformedError(
+            f"invalid length of CONT records: {len(conts)} bytes is not a multiple of 128"
+        )
     payloads = []
     for start in range(0, len(conts), limits.RECORD_BYTES):
         record = conts[start : start + limits.RECORD_BYTES]
@@ -93,9 +98,9 @@ def content(conts: BytesLike) -> bytes:
 def check(record: BytesLike) -> None:
     """Raises `MalformedError` unless a CONT record has a valid prefix and nonce."""
     if record[:8] != _CONT_PREFIX:
-        raise MalformedError("a CONT's first eight bytes are fixed")
+        raise MalformedError("invalid CONT record: wrong first eight bytes")
     if not any(record[112:128]):
-        raise MalformedError("the nonce of a CONT is all zero")
+        raise MalformedError("invalid CONT record: the nonce is all zero")
 
 
 def cont_hash(conts: BytesLike) -> bytes:
@@ -112,10 +117,14 @@ def split(data: BytesLike) -> tuple[BytesLike, BytesLike]:
         FieldError: The length does not match the head's CONT count.
     """
     if len(data) < limits.RECORD_BYTES or len(data) % limits.RECORD_BYTES:
-        raise FieldError(f"{len(data)} bytes are no head with CONTs")
+        raise FieldError(
+            f"invalid record length: {len(data)} bytes is not a positive multiple of 128"
+        )
     head, conts = data[: limits.RECORD_BYTES], data[limits.RECORD_BYTES :]
     if int.from_bytes(head[4:6], "little") * limits.RECORD_BYTES != len(conts):
-        raise FieldError(f"the head names other CONTs than the {len(conts)} bytes that follow")
+        raise FieldError(
+            f"the record's CONT count does not match the {len(conts)} bytes that follow it"
+        )
     return head, conts
 
 
@@ -135,7 +144,11 @@ def read(
     """
     head, payloads = head_and_content(data)
     flags, count = check_kind_and_flags(record, head)
-    require(count in counts, Code.CONT_NOT_ALLOWED, f"{record.KIND.name} with {count} CONTs")
+    require(
+        count in counts,
+        Code.CONT_NOT_ALLOWED,
+        f"{record.KIND.name} cannot have {count} CONT records",
+    )
     check_zero(head, record.LAYOUT.reserved_with_conts if count else record.LAYOUT.reserved)
     return head, flags, payloads
 

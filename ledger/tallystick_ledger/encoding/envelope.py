@@ -101,18 +101,22 @@ class Header:
     def decode(cls, data: bytes | memoryview) -> Self:
         """Decodes an envelope header, raising `MalformedError` if it is invalid."""
         if len(data) != limits.ENVELOPE_HEADER_BYTES:
-            raise MalformedError(f"a header has 192 bytes, not {len(data)}")
+            raise MalformedError(
+                f"invalid envelope header length: expected 192 bytes, got {len(data)}"
+            )
         magic, version, flags, algorithm, count, *fields = HEADER.unpack(data)
         if magic != MAGIC or version != FORMAT_VERSION:
-            raise MalformedError("magic or format version is not that of an envelope")
+            raise MalformedError("invalid envelope header: wrong magic number or format version")
         if flags & ~FLAG_ATOMIC:
-            raise MalformedError(f"flags {flags:#x} are not known")
+            raise MalformedError(f"unknown envelope flags {flags:#x}")
         if algorithm != ALGORITHM_ED25519:
-            raise MalformedError(f"algorithm {algorithm} is not known")
+            raise MalformedError(f"unsupported signature algorithm {algorithm}")
         if any(any(data[start:end]) for start, end in HEADER.gaps):
             raise MalformedError("reserved bytes of the header are not zero")
         if not 1 <= count <= limits.MAX_RECORDS:
-            raise MalformedError(f"{count} records, not 1 to {limits.MAX_RECORDS}")
+            raise MalformedError(
+                f"invalid record count {count}: expected 1 to {limits.MAX_RECORDS}"
+            )
         ledger_id, signer, envelope_id, valid_until_ns, root = fields
         return cls(
             LedgerId(ledger_id),
@@ -154,17 +158,17 @@ class Envelope:
         envelope = cls._parse_first(memoryview(data))
         if len(envelope.data) != len(data):
             extra = len(data) - len(envelope.data)
-            raise MalformedError(f"{extra} bytes follow the last record")
+            raise MalformedError(f"{extra} unexpected bytes after the envelope's last record")
         return envelope
 
     @classmethod
     def _parse_first(cls, view: memoryview) -> Self:
         if len(view) < limits.ENVELOPE_PREFIX_BYTES:
-            raise MalformedError(f"{len(view)} bytes are no envelope")
+            raise MalformedError(f"envelope too short: {len(view)} bytes")
         header = Header.decode(view[: limits.ENVELOPE_HEADER_BYTES])
         end = limits.ENVELOPE_PREFIX_BYTES + limits.RECORD_BYTES * header.record_count
         if len(view) < end:
-            raise MalformedError(f"the header promises {end} bytes, there are {len(view)}")
+            raise MalformedError(f"truncated envelope: expected {end} bytes, got {len(view)}")
         signature = view[limits.ENVELOPE_HEADER_BYTES : limits.ENVELOPE_PREFIX_BYTES]
         return cls(header, Signature(bytes(signature)), view[:end])
 
@@ -224,7 +228,7 @@ class Envelope:
             end = start + limits.RECORD_BYTES * (1 + cont_count)
             data = records[start:end]
             if cont_count > limits.MAX_CONT_COUNT or len(data) != end - start:
-                raise MalformedError(f"record {index} has {cont_count} CONTs")
+                raise MalformedError(f"record {index} has an invalid CONT count: {cont_count}")
             _check_group(index, kind, data)
             yield HeadView(index, kind, data)
             index += 1 + cont_count
@@ -242,13 +246,15 @@ class Envelope:
         for head in self.heads():
             conts = head.data[limits.RECORD_BYTES :]
             if conts and head.data[slice(*CONT_HASH_RANGE)] != cont.cont_hash(conts):
-                raise MalformedError(f"record {head.index} does not hold the hash of its CONTs")
+                raise MalformedError(
+                    f"the hash in record {head.index} does not match its CONT records"
+                )
 
 
 def _check_group(index: int, kind: int, data: memoryview) -> None:
     """Validates the nonce of one head record and the CONT records that follow it."""
     if kind == Kind.CONT:
-        raise MalformedError(f"record {index} is a CONT without a head")
+        raise MalformedError(f"record {index} is a CONT record without a head record")
     has_nonce = kind not in KINDS_WITHOUT_NONCE
     if has_nonce and not any(data[NONCE_OFFSET : limits.RECORD_BYTES]):
         raise MalformedError(f"the nonce of record {index} is all zero")
@@ -301,7 +307,10 @@ def seal(
         except (OverflowError, TypeError, ValueError):
             pass  # the Python path below reports which value is invalid
     if len(records) % limits.RECORD_BYTES:
-        raise FieldError(f"{len(records)} bytes are no records of {limits.RECORD_BYTES}")
+        raise FieldError(
+            f"invalid length of records: {len(records)} bytes is not a multiple of "
+            f"{limits.RECORD_BYTES}"
+        )
     header = Header(
         ledger_id,
         signing_key.public_key,

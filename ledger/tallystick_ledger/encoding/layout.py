@@ -160,7 +160,9 @@ class Layout:
         gaps = []
         for name, field in [*fields.items(), ("the end", Field(size, 0))]:
             if field.start < end:
-                raise ValueError(f"{name} begins before byte {end}")
+                raise ValueError(
+                    f"invalid layout: {name} overlaps the previous field, which ends at byte {end}"
+                )
             if field.start > end:
                 gaps.append((end, field.start))
             form += f"{field.start - end}x{field.format if field.size else ''}"
@@ -260,7 +262,7 @@ def _reader(values: Values) -> Callable[[int], int]:
 
     def read(number: int) -> int:
         if number & ~known:
-            raise ValueError(f"{number:#x} is no valid {values.__name__}")
+            raise ValueError(f"invalid {values.__name__}: {number:#x}")
         return values(number)
 
     return read

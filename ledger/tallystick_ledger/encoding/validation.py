@@ -89,11 +89,13 @@ def check_block(
     block = Block.parse(data)
     if block.header.first_sequence != next_sequence:
         raise MalformedError(
-            f"the block starts at {block.header.first_sequence}, not at {next_sequence}"
+            f"the block starts at sequence number {block.header.first_sequence}, expected "
+            f"{next_sequence}"
         )
     if block.header.timestamp_ns < min_timestamp_ns:
         raise MalformedError(
-            f"the block's time {block.header.timestamp_ns} is before {min_timestamp_ns}"
+            f"the block's timestamp {block.header.timestamp_ns} is before the minimum, "
+            f"{min_timestamp_ns}"
         )
     for envelope in block.envelopes:
         envelope.check_grid()
@@ -101,7 +103,7 @@ def check_block(
     if version != rules_version and not (
         version == rules_version + 1 and is_upgrade(block, ledger_id, operators, operator_quorum)
     ):
-        raise MalformedError(f"the block follows version {version} of the rules")
+        raise MalformedError(f"the block uses rules version {version} without an approved upgrade")
     for envelope in block.envelopes:
         check_binding(envelope, ledger_id=ledger_id, max_lifetime_ns=max_lifetime_ns)
         check_not_in_future(envelope, block.header.timestamp_ns)
@@ -136,11 +138,14 @@ def check_binding(envelope: Envelope, *, ledger_id: LedgerId, max_lifetime_ns: i
     """
     header = envelope.header
     if header.ledger_id != ledger_id:
-        raise RefusedError(Code.WRONG_LEDGER, f"it is for {header.ledger_id.hex()}")
+        raise RefusedError(
+            Code.WRONG_LEDGER, f"the envelope is for ledger {header.ledger_id.hex()}"
+        )
     made_ns = id_time_ns(header.envelope_id)
     if not made_ns <= header.valid_until_ns <= made_ns + max_lifetime_ns:
         raise RefusedError(
-            Code.BAD_ID_TIME, f"made at {made_ns}, valid until {header.valid_until_ns}"
+            Code.BAD_ID_TIME,
+            f"invalid envelope lifetime: created at {made_ns}, valid until {header.valid_until_ns}",
         )
 
 
@@ -152,7 +157,10 @@ def check_not_in_future(envelope: Envelope, timestamp_ns: TimestampNs) -> None:
     """
     made_ns = id_time_ns(envelope.header.envelope_id)
     if made_ns > timestamp_ns + limits.MAX_ID_AHEAD_NS:
-        raise RefusedError(Code.ID_IN_FUTURE, f"made at {made_ns}, log time is {timestamp_ns}")
+        raise RefusedError(
+            Code.ID_IN_FUTURE,
+            f"the envelope id's timestamp {made_ns} is too far ahead of log time {timestamp_ns}",
+        )
 
 
 def check_content(envelope: Envelope, ledger_id: LedgerId) -> None:
@@ -163,16 +171,20 @@ def check_content(envelope: Envelope, ledger_id: LedgerId) -> None:
     """
     header = envelope.header
     if not keys.is_valid_signature(header.signer, envelope.signed_bytes, envelope.signature):
-        raise RefusedError(Code.BAD_SIGNATURE, f"not by {header.signer.hex()}")
+        raise RefusedError(Code.BAD_SIGNATURE, f"invalid signature for key {header.signer.hex()}")
     root = merkle.root_of(bytes(envelope.records), limits.RECORD_BYTES)
     if root != header.records_root:
-        raise RefusedError(Code.BAD_ROOT, f"the records hash to {root.hex()}")
+        raise RefusedError(
+            Code.BAD_ROOT, f"the records hash to {root.hex()}, which is not the root in the header"
+        )
     envelope.check_cont_hashes()
     proving = [head for head in envelope.heads() if _must_prove(head)]
     for head in proving:
         key = bytes(head.data[_KEY_RANGE])
         if not keys.is_acceptable_key(key):
-            raise RefusedError(Code.BAD_KEY, f"record {head.index} registers {key.hex()}")
+            raise RefusedError(
+                Code.BAD_KEY, f"record {head.index} registers the invalid key {key.hex()}"
+            )
     for head in proving:
         _check_possession(head, ledger_id)
 
@@ -190,5 +202,6 @@ def _check_possession(head: HeadView, ledger_id: LedgerId) -> None:
     message = keys.possession_bytes(ledger_id, principal, key)
     if not keys.is_valid_signature(key, message, bytes(head.data[_POSSESSION_RANGE])):
         raise RefusedError(
-            Code.BAD_POSSESSION, f"record {head.index} does not prove that it has {key.hex()}"
+            Code.BAD_POSSESSION,
+            f"record {head.index} has an invalid proof of possession for key {key.hex()}",
         )

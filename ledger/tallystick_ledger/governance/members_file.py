@@ -116,13 +116,13 @@ class History:
             ProofError: The record is of another kind, or is out of order.
         """
         if self.steps and (sequence <= self.steps[-1][0] or size < self.steps[-1][1]):
-            raise ProofError("a step stands in the wrong place")
+            raise ProofError("a membership change is out of order")
         steps = (*self.steps, (sequence, size, record))
         if isinstance(record, Members):
             rosters = (*self.rosters, (size, self.newest.after(record)))
             return replace(self, rosters=rosters, steps=steps)
         if not isinstance(record, Authority):
-            raise ProofError("a step changes neither nodes nor authorities")
+            raise ProofError("invalid membership change: expected a MEMBERS or AUTHORITY record")
         named, known = frozenset({record.certificate_hash}), self.authorities or frozenset()
         adds = record.operation is AuthorityOperation.ADD
         return replace(self, authorities=known | named if adds else known - named, steps=steps)
@@ -135,7 +135,7 @@ class History:
             needed = membership.majority if quorum is None else min(quorum, len(membership.voters))
             step.verify(self.genesis, membership).require(needed)
             if step.outcome != Result():
-                raise ProofError("a step was refused")
+                raise ProofError("a membership change in the file was rejected by the ledger")
             history = history.after(decode(step.record), step.sequence, step.leaf_index + 1)
         return history
 
@@ -215,7 +215,7 @@ class MembersFile:
         try:
             content = parse_json(text)
             if content["format"] != FORMAT:
-                raise ProofError(f"a members file begins with {FORMAT!r}")
+                raise ProofError(f"unsupported members file format: expected {FORMAT!r}")
             return cls(
                 Genesis.decode(base64.b64decode(content["genesis"], validate=True)),
                 tuple(SignedReceipt.parse(step) for step in content["steps"]),
@@ -225,7 +225,7 @@ class MembersFile:
         except ProofError:
             raise
         except (LedgerError, ValueError, LookupError, TypeError, AttributeError) as error:
-            raise ProofError(f"no members file: {error}") from error
+            raise ProofError(f"invalid members file: {error}") from error
 
     def verify(self, genesis: Genesis, quorum: int | None = None) -> History:
         """Verifies the file against a trusted genesis and returns the membership history.
@@ -239,8 +239,10 @@ class MembersFile:
             ProofError: Verification failed.
         """
         if self.genesis != genesis:
-            raise ProofError("the members file is of another ledger")
+            raise ProofError("the members file belongs to a different ledger")
         history = History.from_genesis(genesis).extended(self.steps, quorum)
         if history.named(self.certificates) != self.certificates:
-            raise ProofError("operators have not named one of the TLS authorities")
+            raise ProofError(
+                "the members file contains a CA certificate that the operators have not approved"
+            )
         return history

@@ -108,7 +108,7 @@ class Membership:
             return cls.from_genesis(genesis)
         found = [NodeRow.decode(row) for row in NodeRow.split(rows)]
         if sum(row.role is not NodeRole.GONE for row in found) > MAX_LIVING_NODES:
-            raise FieldError(f"a ledger has at most {MAX_LIVING_NODES} nodes")
+            raise FieldError(f"too many nodes: a ledger can have at most {MAX_LIVING_NODES}")
         number = max(row.number for row in found)
         steps = tuple(step for row in found for step in row.steps(number + 1))
         return replace(cls._of(map(Member.from_row, found), number, steps), rows=rows)
@@ -134,7 +134,9 @@ class Membership:
             ProofError: The record is not the next membership change.
         """
         if record.number != self.number + 1 or record.raft_id in self.gone:
-            raise ProofError(f"configuration {record.number} does not follow {self.number}")
+            raise ProofError(
+                f"membership change {record.number} cannot follow configuration {self.number}"
+            )
         others = self.others(record.raft_id).values()
         node = Member.of(record.raft_id, record.keys, record.role)
         return self._of((*others, *self.gone.values(), node), record.number, ())

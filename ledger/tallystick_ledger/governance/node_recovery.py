@@ -90,14 +90,16 @@ class Recovery:
     def decode(cls, data: bytes) -> Self:
         """Decodes a recovery, raising `SavedTextError` if it is invalid or not canonical."""
         if len(data) < _HEAD.size:
-            raise SavedTextError("it is no recovery")
+            raise SavedTextError("invalid node recovery: too short")
         ledger_id, until_ns, number, raft_id, count = _HEAD.unpack_from(data)
         if count > MAX_LIVING_NODES or len(data) != _HEAD.size + count * _NODE.size:
-            raise SavedTextError("it is no recovery")
+            raise SavedTextError("invalid node recovery: wrong length or node count")
         nodes: dict[int, bytes] = dict(_NODE.iter_unpack(data[_HEAD.size :]))
         made = cls(LedgerId(ledger_id), TimestampNs(until_ns), number, raft_id, nodes)
         if made.encode() != data or raft_id not in made.counting:
-            raise SavedTextError("it is no recovery")
+            raise SavedTextError(
+                "invalid node recovery: not canonical, or the node to recover has no incarnation"
+            )
         return made
 
     @property
@@ -152,7 +154,7 @@ class SignedRecovery:
         end = 2 + int.from_bytes(data[:2], "little")
         signed = data[end:]
         if len(signed) % _APPROVAL_BYTES or len(signed) > MAX_OPERATORS * _APPROVAL_BYTES:
-            raise SavedTextError("it is no signed recovery")
+            raise SavedTextError("invalid signed recovery: wrong length of the signatures")
         parts = [signed[at : at + _APPROVAL_BYTES] for at in range(0, len(signed), _APPROVAL_BYTES)]
         signatures = {PublicKey(each[:KEY_BYTES]): Signature(each[KEY_BYTES:]) for each in parts}
         return cls(Recovery.decode(data[2:end]), signatures)
@@ -186,7 +188,7 @@ class SignedRecovery:
             elif recovery is not None and (found := _OPERATOR_LINE.fullmatch(words)):
                 signatures[PublicKey(bytes.fromhex(found[1]))] = Signature(bytes.fromhex(found[2]))
             else:
-                raise SavedTextError("this is no recovery of a node", number)
+                raise SavedTextError("unexpected line in a node recovery file", number)
         if recovery is None:
-            raise SavedTextError("there is no recovery of a node in it")
+            raise SavedTextError("not a node recovery file: the `recovery` line is missing")
         return cls(recovery, signatures)

@@ -82,15 +82,15 @@ class Restoration:
         """Parses a restoration, raising `ProofError` if it is invalid or not canonical."""
         lines = text.split("\n")
         if len(lines) != _LINES + 1 or lines[0] != FIRST_LINE:
-            raise ProofError("this text restores no ledger")
+            raise ProofError("invalid restore statement: wrong first line or number of lines")
         _, origin, size, root, last, time_ns, before, _ = lines
         try:
             hashed = b"" if before == _NO_HASH else base64.b64decode(before)
             found = cls(origin, int(size), base64.b64decode(root), int(last), int(time_ns), hashed)
         except ValueError as error:
-            raise ProofError(f"this text restores no ledger: {error}") from error
+            raise ProofError(f"invalid restore statement: {error}") from error
         if found.encode() != text:
-            raise ProofError("a restoration is written in one way only")
+            raise ProofError("the restore statement is not in canonical form")
         return found
 
 
@@ -133,7 +133,7 @@ def sign(text: str, genesis: Genesis, operator: SigningKey) -> Note:
         ProofError: The key does not belong to a genesis operator.
     """
     if operator.public_key not in genesis.operators:
-        raise ProofError("only the operators that the genesis names can restore a ledger")
+        raise ProofError("only operators listed in the genesis can restore a ledger")
     return Note(text, (_operator_key(genesis, operator.public_key).sign(text, operator),))
 
 
@@ -151,7 +151,10 @@ def check(note: Note, genesis: Genesis) -> Decision:
     """
     restoration = Restoration.parse(note.text)
     if restoration.origin != origin_of(genesis):
-        raise ProofError(f"the restoration is of {restoration.origin}, not {origin_of(genesis)}")
+        raise ProofError(
+            f"the restore statement is for ledger {restoration.origin}, expected "
+            f"{origin_of(genesis)}"
+        )
     operators = {_operator_key(genesis, key): key for key in genesis.operators}
     roster = Membership.from_genesis(genesis)
     nodes = {log_key(genesis, member): member.raft_id for member in roster.members.values()}
@@ -173,9 +176,11 @@ def check_all(notes: Sequence[Note], genesis: Genesis) -> tuple[Restoration, ...
     for note in notes:
         decision = check(note, genesis)
         if decision.missing:
-            raise ProofError(f"the restoration lacks signatures of operators: {decision.missing}")
+            raise ProofError(
+                f"the restore statement needs more operator signatures: {decision.missing} missing"
+            )
         if decision.restoration.before != before:
-            raise ProofError("a restoration does not follow the one before it")
+            raise ProofError("a restore statement does not reference the previous one")
         before = hash_of(note)
         found.append(decision.restoration)
     return tuple(found)

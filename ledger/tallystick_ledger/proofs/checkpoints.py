@@ -62,15 +62,15 @@ class Checkpoint:
         """
         lines = text.split("\n")
         if len(lines) != _LINES + 1:
-            raise ProofError("a checkpoint has three lines")
+            raise ProofError("invalid checkpoint: expected exactly three lines")
         try:
             checkpoint = cls(lines[0], int(lines[1]), base64.b64decode(lines[2]))
         except ValueError as error:
-            raise ProofError(f"no checkpoint: {error}") from error
+            raise ProofError(f"invalid checkpoint: {error}") from error
         if checkpoint.encode() != text:
-            raise ProofError("a checkpoint's size and root are written in one way only")
+            raise ProofError("the checkpoint's size or root is not in canonical form")
         if not checkpoint.size and checkpoint.root != EMPTY_ROOT:
-            raise ProofError("an empty tree has another root")
+            raise ProofError("invalid checkpoint: wrong root for an empty tree")
         return checkpoint
 
 
@@ -205,7 +205,7 @@ def merged(notes: Iterable[Note]) -> Note:
     first, *rest = notes
     for other in rest:
         if other.text != first.text:
-            raise FieldError("these notes are not about the same")
+            raise FieldError("cannot merge the signatures of different checkpoints")
         first = first.with_signatures(other.signatures)
     return first
 
@@ -234,7 +234,9 @@ def check(
     """
     checkpoint = Checkpoint.parse(note.text)
     if checkpoint.origin != origin_of(genesis):
-        raise ProofError(f"the checkpoint is of {checkpoint.origin}, not {origin_of(genesis)}")
+        raise ProofError(
+            f"the checkpoint is for ledger {checkpoint.origin}, expected {origin_of(genesis)}"
+        )
     asked = roster or Membership.from_genesis(genesis)
     nodes = [asked.members[raft_id] for raft_id in sorted(asked.voters)]
     publishers = {log_key(genesis, node): node.raft_id for node in nodes}

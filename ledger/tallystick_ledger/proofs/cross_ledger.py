@@ -116,7 +116,7 @@ def verify_crossing(
     for receipt in (one, other):
         ledger_id = ledger_of(receipt)
         if ledger_id not in known:
-            raise ProofError(f"a receipt is of the unknown ledger {ledger_id.hex()}")
+            raise ProofError(f"a receipt is from the unknown ledger {ledger_id.hex()}")
         known[ledger_id].verify(receipt).require(quorum)
     is_reversed = isinstance(_record(other), Capture)
     return check_crossing(other, one) if is_reversed else check_crossing(one, other)
@@ -132,12 +132,12 @@ def check_crossing(capture: SignedReceipt, transfer: SignedReceipt) -> Crossing:
     """
     record, paying = _record(capture), _record(transfer)
     if not isinstance(record, Capture) or record.destination is None:
-        raise ProofError(f"record {capture.sequence} is no capture with a destination")
+        raise ProofError(f"record {capture.sequence} is not a cross-ledger capture")
     charged, ledger_id = _charged(capture, record), ledger_of(transfer)
     if not record.destination.is_on(ledger_id):
         raise ProofError(
-            f"the payment is for ledger {record.destination.ledger.hex()}…, "
-            f"but the other receipt is of ledger {ledger_id.hex()}"
+            f"the payment is for ledger {record.destination.ledger.hex()}…, but the other receipt "
+            f"is from ledger {ledger_id.hex()}"
         )
     if record.delivered != transfer.sequence:
         raise ProofError(
@@ -145,9 +145,9 @@ def check_crossing(capture: SignedReceipt, transfer: SignedReceipt) -> Crossing:
             f"not record {transfer.sequence}"
         )
     if not isinstance(paying, Transfer):
-        raise ProofError(f"record {transfer.sequence} of the other ledger is no transfer")
+        raise ProofError(f"record {transfer.sequence} on the destination ledger is not a transfer")
     if not transfer.outcome.is_ok:
-        raise ProofError(f"the transfer was refused: {transfer.outcome.code.name}")
+        raise ProofError(f"the transfer was rejected: {transfer.outcome.code.name}")
     if differs := misfit(paying, record.hold, record.destination):
         raise ProofError(differs)
     moved = paying.debit_account, paying.credit_account, paying.amount
@@ -163,10 +163,10 @@ def misfit(transfer: Transfer, hold: HoldId, destination: Destination) -> str:
         paid, wanted = transfer.credit_account.hex(), destination.account.hex()
         return f"the transfer pays account {paid}, not {wanted}"
     if transfer.amount != destination.amount:
-        return f"the transfer pays {transfer.amount:,} steps, not {destination.amount:,}"
+        return f"the transfer pays {transfer.amount:,} minor units, expected {destination.amount:,}"
     if transfer.exchange is not None:
-        return "the transfer is an exchange: the payee paid for it"
-    return "" if transfer.unique else "the transfer is not UNIQUE"
+        return "the transfer is an exchange, so the payee paid for it"
+    return "" if transfer.unique else ("the transfer has no idempotency key (UNIQUE flag)")
 
 
 def ledger_of(receipt: SignedReceipt) -> LedgerId:
@@ -178,14 +178,14 @@ def ledger_of(receipt: SignedReceipt) -> LedgerId:
     try:
         return receipt.header.ledger_id
     except LedgerError as error:
-        raise ProofError(f"the leaf has no header: {error}") from error
+        raise ProofError(f"the receipt's envelope header is invalid: {error}") from error
 
 
 def _record(receipt: SignedReceipt) -> Record | Raw:
     try:
         return decode(receipt.record)
     except LedgerError as error:
-        raise ProofError(f"record {receipt.sequence} cannot be read: {error}") from error
+        raise ProofError(f"failed to decode record {receipt.sequence}: {error}") from error
 
 
 def _charged(receipt: SignedReceipt, capture: Capture) -> Half:
@@ -195,7 +195,7 @@ def _charged(receipt: SignedReceipt, capture: Capture) -> Half:
     only the effect names the accounts.
     """
     if not receipt.outcome.is_ok:
-        raise ProofError(f"the capture was refused: {receipt.outcome.code.name}")
+        raise ProofError(f"the capture was rejected: {receipt.outcome.code.name}")
     if not capture.final:
         raise ProofError("the capture is not FINAL")
     for effect in receipt.decoded_effects():

@@ -63,12 +63,14 @@ class Leaf:
     def decode(cls, data: bytes) -> Self:
         """Decodes a leaf, raising `RowError` if its length or version is wrong."""
         if len(data) != limits.LEAF_BYTES:
-            raise RowError(f"a leaf has {limits.LEAF_BYTES} bytes, not {len(data)}")
+            raise RowError(
+                f"invalid log leaf length: expected {limits.LEAF_BYTES} bytes, got {len(data)}"
+            )
         version, rules_version, count, sequence, timestamp, header, signature, results, effects = (
             _LEAF.unpack(data)
         )
         if version != LEAF_VERSION:
-            raise RowError(f"leaf version {version} is not known")
+            raise RowError(f"unsupported log leaf version {version}")
         return cls(
             rules_version,
             count,

@@ -50,7 +50,7 @@ def root_of(data: bytes, leaf_bytes: int) -> bytes:
         FieldError: The length of `data` is not a multiple of `leaf_bytes`.
     """
     if leaf_bytes <= 0 or len(data) % leaf_bytes:
-        raise FieldError(f"{len(data)} bytes are no leaves of {leaf_bytes} bytes")
+        raise FieldError(f"cannot split {len(data)} bytes into leaves of {leaf_bytes} bytes")
     if native.is_installed:
         return native.core.tree_root(data, leaf_bytes)
     return root_of_in_python(data, leaf_bytes)
@@ -98,9 +98,11 @@ class Frontier:
 
     def __post_init__(self) -> None:
         if self.size < 0 or len(self.peaks) != self.size.bit_count():
-            raise FieldError(f"{len(self.peaks)} peaks do not make a tree of {self.size} leaves")
+            raise FieldError(
+                f"invalid Merkle frontier: {len(self.peaks)} peaks for a tree of {self.size} leaves"
+            )
         if any(len(peak) != limits.HASH_BYTES for peak in self.peaks):
-            raise FieldError("a peak is no hash")
+            raise FieldError("invalid Merkle frontier: each peak must be 32 bytes")
 
     def extended(self, leaf_hashes: Iterable[bytes]) -> Self:
         """Returns the frontier after appending the given leaf hashes."""
@@ -132,7 +134,9 @@ def inclusion_proof(leaf_hashes: Sequence[bytes], index: int) -> list[bytes]:
         FieldError: `index` is out of range.
     """
     if not 0 <= index < len(leaf_hashes):
-        raise FieldError(f"no leaf {index} in a tree of {len(leaf_hashes)}")
+        raise FieldError(
+            f"leaf index {index} is out of range for a tree of {len(leaf_hashes)} leaves"
+        )
     if len(leaf_hashes) == 1:
         return []
     split = left_size(len(leaf_hashes))
@@ -149,7 +153,7 @@ def path_length(index: int, size: int) -> int:
         ProofError: `index` is out of range.
     """
     if not 0 <= index < size:
-        raise ProofError(f"no leaf {index} in a tree of {size}")
+        raise ProofError(f"leaf index {index} is out of range for a tree of {size} leaves")
     position, last, length = index, size - 1, 0
     while last:
         # At the right edge, a node without a sibling is promoted unchanged.
@@ -166,7 +170,7 @@ def verify_inclusion(
     Implements RFC 9162 section 2.1.3.2.
     """
     if not 0 <= index < size:
-        raise ProofError(f"no leaf {index} in a tree of {size}")
+        raise ProofError(f"leaf index {index} is out of range for a tree of {size} leaves")
     _require_hashes([value, root, *proof])
     position, last = index, size - 1
     for sibling in proof:
@@ -182,7 +186,7 @@ def verify_inclusion(
     if last:
         raise ProofError("the inclusion proof is too short")
     if value != root:
-        raise ProofError("the inclusion proof leads to another root")
+        raise ProofError("the inclusion proof does not match the Merkle root")
 
 
 def consistency_proof(leaf_hashes: Sequence[bytes], old_size: int) -> list[bytes]:
@@ -192,7 +196,7 @@ def consistency_proof(leaf_hashes: Sequence[bytes], old_size: int) -> list[bytes
         FieldError: `old_size` is not between 1 and the number of leaves.
     """
     if not 1 <= old_size <= len(leaf_hashes):
-        raise FieldError(f"no tree of {old_size} leaves within one of {len(leaf_hashes)}")
+        raise FieldError(f"invalid old tree size {old_size}: expected 1 to {len(leaf_hashes)}")
     return _subproof(leaf_hashes, old_size, is_old_root=True)
 
 
@@ -205,16 +209,18 @@ def verify_consistency(
     """
     _require_hashes([old_root, new_root, *proof])
     if not 1 <= old_size <= new_size:
-        raise ProofError(f"a tree of {new_size} leaves does not extend one of {old_size}")
+        raise ProofError(f"invalid old tree size {old_size}: expected 1 to {new_size}")
     if old_size == new_size:
         if proof or old_root != new_root:
-            raise ProofError("two trees of one size differ, or the proof is not empty")
+            raise ProofError(
+                "trees of equal size must have equal roots and an empty consistency proof"
+            )
         return
     path = [old_root, *proof] if old_size.bit_count() == 1 else list(proof)
     if not path:
         raise ProofError("the consistency proof is empty")
     if _climb(old_size, new_size, path) != (old_root, new_root):
-        raise ProofError("the consistency proof leads to other roots")
+        raise ProofError("the consistency proof does not match the Merkle roots")
 
 
 def _climb(old_size: int, new_size: int, path: Sequence[bytes]) -> tuple[bytes, bytes]:
@@ -259,4 +265,4 @@ def left_size(count: int) -> int:
 
 def _require_hashes(values: Iterable[bytes]) -> None:
     if any(len(value) != limits.HASH_BYTES for value in values):
-        raise ProofError("a hash has not 32 bytes")
+        raise ProofError("invalid hash in a Merkle proof: expected 32 bytes")

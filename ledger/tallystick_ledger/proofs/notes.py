@@ -57,7 +57,10 @@ class NoteKey:
 
     def __post_init__(self) -> None:
         if not _is_name(self.name):
-            raise FieldError(f"{self.name!r} is no name of a key")
+            raise FieldError(
+                f"invalid key name {self.name!r}: must be non-empty, without spaces, control "
+                "characters or +"
+            )
         require_length("public key", self.public_key, limits.KEY_BYTES)
 
     @property
@@ -75,14 +78,14 @@ class NoteKey:
         """Parses a verifier key string, raising `ProofError` if it is invalid."""
         name, *rest = text.split("+", 2)
         if len(rest) != 2:
-            raise ProofError(f"{text!r} is no verifier key")
+            raise ProofError(f"invalid verifier key {text!r}: expected name+id+key")
         typed = _decoded(rest[1])
         try:
             key = cls(name, KeyType(typed[0]), PublicKey(typed[1:]))
         except (IndexError, ValueError) as error:
-            raise ProofError(f"{text!r} is no verifier key of a known type: {error}") from error
+            raise ProofError(f"invalid or unsupported verifier key {text!r}: {error}") from error
         if key.encode() != text:
-            raise ProofError(f"the id in {text!r} is not that of its key")
+            raise ProofError(f"the key id in {text!r} does not match its key")
         return key
 
     def sign(self, text: str, signing_key: keys.SigningKey, time_s: int = 0) -> "NoteSignature":
@@ -94,7 +97,7 @@ class NoteKey:
             FieldError: `signing_key` does not match this key, or `time_s` is out of range.
         """
         if signing_key.public_key != self.public_key:
-            raise FieldError(f"the key is not that of {self.name}")
+            raise FieldError(f"the signing key does not match the public key of {self.name}")
         require_uint("time_s", time_s, _MAX_TIME_S)
         stamp = b""
         if self.key_type is KeyType.COSIGNATURE:
@@ -143,15 +146,21 @@ class Note:
             ProofError: The note is malformed or too long.
         """
         if len(note) > limits.MAX_NOTE_CHARACTERS:
-            raise ProofError(f"a note has at most {limits.MAX_NOTE_CHARACTERS} characters")
+            raise ProofError(
+                f"signed note too long: the maximum is {limits.MAX_NOTE_CHARACTERS} characters"
+            )
         if any(character < " " and character != "\n" for character in note):
-            raise ProofError("a note has no control characters but newlines")
+            raise ProofError(
+                "invalid signed note: control characters other than newlines are not allowed"
+            )
         if not _is_unicode(note):
-            raise ProofError("a note is UTF-8")
+            raise ProofError("invalid signed note: not valid UTF-8")
         at = note.rfind("\n\n") + 1
         lines = note[at + 1 :]
         if not at or not lines.endswith("\n"):
-            raise ProofError("a note is a text, an empty line, and signatures")
+            raise ProofError(
+                "invalid signed note: expected text, an empty line, and signature lines"
+            )
         return cls(note[:at], tuple(_parse_line(line) for line in lines[:-1].split("\n")))
 
     def with_signatures(self, others: Collection[NoteSignature]) -> Self:
@@ -171,7 +180,7 @@ class Note:
             if key is None:
                 continue
             if not _is_signed(self.text, key, line.blob):
-                raise ProofError(f"the signature of {key.name} is not good")
+                raise ProofError(f"invalid signature from {key.name}")
             found.add(key)
         return frozenset(found)
 
@@ -194,10 +203,10 @@ def _signed(text: str, stamp: bytes) -> bytes:
 def _parse_line(line: str) -> NoteSignature:
     name, separator, encoded = line.removeprefix(_DASH).partition(" ")
     if not line.startswith(_DASH) or not separator or not _is_name(name):
-        raise ProofError(f"{line[:80]!r} is no line of a signature")
+        raise ProofError(f"invalid signature line: {line[:80]!r}")
     blob = _decoded(encoded)
     if len(blob) <= _KEY_ID_BYTES:
-        raise ProofError(f"the signature of {name} is cut off")
+        raise ProofError(f"truncated signature from {name}")
     return NoteSignature(name, blob[:_KEY_ID_BYTES], blob[_KEY_ID_BYTES:])
 
 
@@ -220,7 +229,7 @@ def _decoded(text: str) -> bytes:
     try:
         data = base64.b64decode(text, validate=True)
     except (binascii.Error, ValueError) as error:
-        raise ProofError(f"{text[:80]!r} is not base64") from error
+        raise ProofError(f"invalid base64: {text[:80]!r}") from error
     if to_base64(data) != text:
-        raise ProofError(f"{text[:80]!r} is not how base64 writes it")
+        raise ProofError(f"non-canonical base64: {text[:80]!r}")
     return data

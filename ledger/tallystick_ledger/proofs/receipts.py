@@ -130,7 +130,7 @@ class SignedReceipt:
             FieldError: `note` is a different checkpoint.
         """
         if note.text != self.checkpoint.text:
-            raise FieldError("the note is about another checkpoint")
+            raise FieldError("the signed checkpoint differs from the receipt's checkpoint")
         return replace(self, checkpoint=note)
 
     def encode(self) -> str:
@@ -163,7 +163,9 @@ class SignedReceipt:
         proof, separator, note = text.partition("\n\n")
         lines = proof.split("\n")
         if not separator or len(lines) < 3 or lines[0] != FIRST_LINE:
-            raise ProofError(f"a receipt begins with {FIRST_LINE}, an extra line and an index")
+            raise ProofError(
+                f"invalid receipt: expected {FIRST_LINE}, an extra line and an index line"
+            )
         extra, index = (
             _value(line, name) for line, name in zip(lines[1:3], ("extra", "index"), strict=True)
         )
@@ -177,9 +179,9 @@ class SignedReceipt:
         except ProofError:
             raise
         except (LedgerError, ValueError) as error:
-            raise ProofError(f"no receipt: {error}") from error
+            raise ProofError(f"invalid receipt: {error}") from error
         if receipt.encode() != text:
-            raise ProofError("a receipt is written in one way only")
+            raise ProofError("the receipt is not in canonical form")
         return receipt
 
     @classmethod
@@ -188,9 +190,11 @@ class SignedReceipt:
             extra.take(_EXTRA.size)
         )
         if magic != MAGIC or version != FORMAT_VERSION:
-            raise ProofError("the extra line is not that of a receipt")
+            raise ProofError(
+                "invalid receipt: wrong magic number or format version in the extra line"
+            )
         if cont_count > limits.MAX_CONT_COUNT or shown > limits.MAX_PROVED_EFFECTS:
-            raise ProofError("more CONTs or effects than a record can have")
+            raise ProofError("invalid receipt: too many CONT records or effects")
         leaf = Leaf.decode(extra.take(limits.LEAF_BYTES))
         steps = merkle.path_length(record_index, leaf.record_count)
         record = extra.take(limits.RECORD_BYTES * (1 + cont_count))
@@ -198,7 +202,9 @@ class SignedReceipt:
         result, result_path = extra.take(limits.RESULT_BYTES), extra.path(steps)
         effects = tuple(extra.effect(effect_count) for _ in range(shown))
         if extra.left:
-            raise ProofError(f"{extra.left} bytes follow the last effect")
+            raise ProofError(
+                f"invalid receipt: {extra.left} unexpected bytes after the last effect"
+            )
         return cls(
             leaf,
             leaf_index,
@@ -238,34 +244,34 @@ class SignedReceipt:
         try:
             header = self.header
         except LedgerError as error:
-            raise ProofError(f"the leaf has no header: {error}") from error
+            raise ProofError(f"the receipt's envelope header is invalid: {error}") from error
         if header.ledger_id != genesis.ledger_id:
-            raise ProofError("the envelope is for another ledger")
+            raise ProofError("the receipt's envelope is for a different ledger")
         if header.record_count != self.leaf.record_count:
-            raise ProofError("leaf and header name different counts of records")
+            raise ProofError("the receipt's leaf and envelope header have different record counts")
         signed = SIGNATURE_DOMAIN + self.leaf.header
         if not keys.is_valid_signature(header.signer, signed, self.leaf.signature):
-            raise ProofError("the envelope's signature is not good")
+            raise ProofError("the envelope's signature is invalid")
         head, conts = self.record[: limits.RECORD_BYTES], self.record[limits.RECORD_BYTES :]
         self._prove(head, self.record_path, header.records_root)
         if int.from_bytes(head[:2], "little") == Kind.CONT:
-            raise ProofError("a CONT proves nothing without its head")
+            raise ProofError("the receipt is for a CONT record instead of its head record")
         if int.from_bytes(head[4:6], "little") * limits.RECORD_BYTES != len(conts):
-            raise ProofError("the record has another count of CONTs")
+            raise ProofError("the receipt's CONT records do not match the record's CONT count")
         if conts and head[slice(*CONT_HASH_RANGE)] != cont.cont_hash(conts):
-            raise ProofError("the CONTs are not those that the record names")
+            raise ProofError("the receipt's CONT records do not match the hash in the record")
 
     def _check_outcome(self) -> None:
         self._prove(self.result, self.result_path, self.leaf.results_root)
         # Nothing else ties the count to the leaf when no effect is shown.
         if (self.effect_count == 0) != (self.leaf.effects_root == merkle.EMPTY_ROOT):
-            raise ProofError("the envelope has another count of effects")
+            raise ProofError("the receipt's effect count does not match its effects root")
         last = -1
         for effect in self.effects:
             if int.from_bytes(effect.data[_EFFECT_INDEX], "little") != self.record_index:
-                raise ProofError("an effect is that of another record")
+                raise ProofError("an effect in the receipt belongs to a different record")
             if effect.position <= last:
-                raise ProofError("an effect is shown twice, or out of its order")
+                raise ProofError("the receipt's effects are duplicated or out of order")
             last = effect.position
             merkle.verify_inclusion(
                 merkle.leaf_hash(effect.data),
@@ -294,7 +300,7 @@ class _Bytes:
     def take(self, count: int) -> bytes:
         """Reads the next `count` bytes, raising `ProofError` if too few remain."""
         if count > self.left:
-            raise ProofError("the extra line is cut off")
+            raise ProofError("invalid receipt: the extra line is truncated")
         self._at += count
         return self._data[self._at - count : self._at]
 
@@ -315,5 +321,5 @@ def _value(line: str, name: str) -> str:
     """
     found, separator, value = line.partition(" ")
     if found != name or not separator:
-        raise ProofError(f"the line {line[:80]!r} does not begin with {name}")
+        raise ProofError(f"invalid receipt: expected the line {line[:80]!r} to start with {name}")
     return value

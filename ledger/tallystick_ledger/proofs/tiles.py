@@ -35,7 +35,7 @@ def inclusion_proof(read: ReadHashes, index: int, size: int) -> list[bytes]:
         FieldError: `index` is out of range.
     """
     if not 0 <= index < size:
-        raise FieldError(f"no leaf {index} in a tree of {size}")
+        raise FieldError(f"leaf index {index} is out of range for a tree of {size} leaves")
     path, _, _ = _descend(read, index, size, lambda start, end: end - start == 1)
     return path[::-1]
 
@@ -47,7 +47,7 @@ def consistency_proof(read: ReadHashes, old_size: int, size: int) -> list[bytes]
         FieldError: `old_size` is not between 1 and `size`.
     """
     if not 1 <= old_size <= size:
-        raise FieldError(f"no tree of {old_size} leaves within one of {size}")
+        raise FieldError(f"invalid old tree size {old_size}: expected 1 to {size}")
     path, start, end = _descend(read, old_size - 1, size, lambda _, end: end == old_size)
     if start:  # otherwise the range is the old tree, whose root the verifier already has
         path.append(_root_of_range(read, start, end))

@@ -124,15 +124,22 @@ def decode(data: BytesLike, rules_version: int = rules.NEWEST) -> Record | Raw:
         FieldError: The length does not match the head's CONT count.
     """
     if len(data) < limits.RECORD_BYTES or len(data) % limits.RECORD_BYTES:
-        raise FieldError(f"{len(data)} bytes are no records")
+        raise FieldError(
+            f"invalid record length: {len(data)} bytes is not a positive multiple of 128"
+        )
     kind, flags, cont_count = head_fields(data)
     if len(data) != (1 + cont_count) * limits.RECORD_BYTES:
-        raise FieldError(f"the head names {cont_count} CONTs, {len(data)} bytes are given")
+        raise FieldError(
+            f"invalid record length: the head declares {cont_count} CONT records, but got "
+            f"{len(data)} bytes"
+        )
     record_type = RECORD_TYPES.get(kind)
     if record_type is None or rules_version < record_type.SINCE:
         return Raw(bytes(data))
     if flags & Flags.MANDATED and not rules.Rules.of(rules_version).mandates_hold:
-        raise RecordError(Code.UNKNOWN_FLAGS, "nothing is held under a mandate yet")
+        raise RecordError(
+            Code.UNKNOWN_FLAGS, "this rules version does not support holds under a mandate"
+        )
     if needs_crossing(data) and not rules.Rules.of(rules_version).holds_cross:
         refuse_crossing(data)
     record = record_type.decode(data)

@@ -119,7 +119,7 @@ class Record:
         """Validates the fields, raising `FieldError` or `RecordError`."""
         self.LAYOUT.check(self)
         if getattr(self, "unique", False) and getattr(self, "reference", 0) == 0:
-            raise RecordError(Code.BAD_FIELD, "UNIQUE needs a reference that is not 0")
+            raise RecordError(Code.BAD_FIELD, "UNIQUE requires a non-zero reference")
         self._check()
 
     def _check(self) -> None:
@@ -214,12 +214,16 @@ def check_head(record: type[Record], data: BytesLike) -> int:
         FieldError: The length or record kind is wrong.
     """
     if len(data) < limits.RECORD_BYTES:
-        raise FieldError(f"a record has 128 bytes, not {len(data)}")
+        raise FieldError(f"invalid record length: expected 128 bytes, got {len(data)}")
     flags, cont_count = check_kind_and_flags(record, data)
     if cont_count:
-        raise RecordError(Code.CONT_NOT_ALLOWED, f"{record.KIND.name} with {cont_count} CONTs")
+        raise RecordError(
+            Code.CONT_NOT_ALLOWED, f"{record.KIND.name} cannot have {cont_count} CONT records"
+        )
     if len(data) != limits.RECORD_BYTES:
-        raise FieldError(f"a record without CONTs has 128 bytes, not {len(data)}")
+        raise FieldError(
+            f"invalid length of a record without CONT records: expected 128 bytes, got {len(data)}"
+        )
     check_zero(data, record.LAYOUT.reserved)
     return flags
 
@@ -233,11 +237,13 @@ def check_kind_and_flags(record: type[Record], data: BytesLike) -> tuple[int, in
     """
     kind, flags, cont_count = HEAD.unpack_from(data)
     if kind != record.KIND:
-        raise FieldError(f"kind {kind:#06x} is not {record.KIND.name}")
+        raise FieldError(f"wrong record kind {kind:#06x}: expected {record.KIND.name}")
     # Convert to int first, because inverting an IntFlag keeps only its named flags.
     unknown = flags & ~int(record.FLAGS)
     if unknown:
-        raise RecordError(Code.UNKNOWN_FLAGS, f"{record.KIND.name} has no flags {unknown:#x}")
+        raise RecordError(
+            Code.UNKNOWN_FLAGS, f"{record.KIND.name} does not support the flags {unknown:#x}"
+        )
     return flags, cont_count
 
 
@@ -245,7 +251,9 @@ def check_zero(data: BytesLike, ranges: Iterable[tuple[int, int]]) -> None:
     """Raises RESERVED_NONZERO unless all bytes in `ranges` are zero."""
     for start, end in ranges:
         if any(data[start:end]):
-            raise RecordError(Code.RESERVED_NONZERO, f"bytes {start} to {end} must be zero")
+            raise RecordError(
+                Code.RESERVED_NONZERO, f"reserved bytes {start} to {end} must be zero"
+            )
 
 
 def require(condition: bool, code: Code, detail: str) -> None:
@@ -259,7 +267,7 @@ def enum_field(enumeration: type[_Enum], value: int) -> _Enum:
     try:
         return enumeration(value)
     except ValueError:
-        raise RecordError(Code.BAD_FIELD, f"{value} is no {enumeration.__name__}") from None
+        raise RecordError(Code.BAD_FIELD, f"invalid {enumeration.__name__}: {value}") from None
 
 
 def require_id(name: str, value: bytes) -> None:
@@ -277,8 +285,8 @@ def require_u128(name: str, value: int) -> None:
 
 def require_payment(amount: int, payer: bytes, payee: bytes) -> None:
     """Checks that the amount is positive and that the two accounts differ."""
-    require(amount > 0, Code.ZERO_AMOUNT, "the amount is zero")
-    require(payer != payee, Code.SELF_TRANSFER, "both sides are one account")
+    require(amount > 0, Code.ZERO_AMOUNT, "the amount must be greater than zero")
+    require(payer != payee, Code.SELF_TRANSFER, "the source and destination accounts are the same")
 
 
 def require_nonce(nonce: bytes, length: int = limits.NONCE_BYTES) -> None:

@@ -41,7 +41,7 @@ class Channel(Record):
         key=bytes_at(80, 32),
     )
     BOOKED = Booking.PENDING
-    SAID: ClassVar[Said] = {"": "opened channel", "payee": "was opened channel"}
+    SAID: ClassVar[Said] = {"": "opened channel", "payee": "payer opened channel"}
     SIGNERS = signed_by(Scope.OWNER, Scope.SPEND)
     ACCOUNTS = ("payer_account", "payee_account")
     HISTORY_TAG = 9
@@ -58,7 +58,7 @@ class Channel(Record):
         require_payment(self.deposit, self.payer_account, self.payee_account)
         # The upper limit comes from the genesis; see `spec.channels`.
         long_enough = self.challenge_ns >= limits.MIN_CHALLENGE_NS
-        require(long_enough, Code.BAD_FIELD, "the challenge period is below a second")
+        require(long_enough, Code.BAD_FIELD, "the challenge period must be at least 1 second")
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,7 +81,7 @@ class TopUp(Record):
     amount: int
 
     def _check(self) -> None:
-        require(self.amount > 0, Code.ZERO_AMOUNT, "the amount is zero")
+        require(self.amount > 0, Code.ZERO_AMOUNT, "the top-up amount must be greater than zero")
 
 
 @dataclass(frozen=True, slots=True)
@@ -113,7 +113,11 @@ class Voucher(Record):
     signature: Signature
 
     def _check(self) -> None:
-        require(self.cumulative > 0, Code.ZERO_AMOUNT, "the cumulative amount is zero")
+        require(
+            self.cumulative > 0,
+            Code.ZERO_AMOUNT,
+            "the voucher's cumulative amount must be greater than zero",
+        )
 
 
 @dataclass(frozen=True, slots=True)

@@ -47,9 +47,13 @@ class PayClaim(Record):
     def _check(self) -> None:
         if self.operation is ClaimOperation.WAIVE:
             is_bare = self.amount == 0 and self.debit_account == NO_ID
-            require(is_bare, Code.RESERVED_NONZERO, "WAIVE names no amount and no account")
+            require(
+                is_bare, Code.RESERVED_NONZERO, "WAIVE must not specify an amount or an account"
+            )
         else:
-            require(self.amount > 0, Code.ZERO_AMOUNT, "a payment of nothing")
+            require(
+                self.amount > 0, Code.ZERO_AMOUNT, "the amount to pay must be greater than zero"
+            )
 
     def case(self, _signing_key: PublicKey, /) -> str:
         """Returns the `SIGNERS` key: "PAY" or "WAIVE"."""

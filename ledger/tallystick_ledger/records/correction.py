@@ -31,7 +31,7 @@ MAX_REPRICE_CONTS: Final = -(-_MAX_BYTES // limits.CONT_PAYLOAD_BYTES)
 
 
 def _require_cited(cited: int) -> None:
-    require(cited > 0, Code.BAD_FIELD, "no record has sequence number 0")
+    require(cited > 0, Code.BAD_FIELD, "the cited sequence number must be at least 1")
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,7 +70,7 @@ class Refund(Record):
 
     def _check(self) -> None:
         _require_cited(self.cited)
-        require(self.amount > 0, Code.ZERO_AMOUNT, "the amount is zero")
+        require(self.amount > 0, Code.ZERO_AMOUNT, "the refund amount must be greater than zero")
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,7 +103,7 @@ class Dispute(Record):
 
     def _check(self) -> None:
         _require_cited(self.cited)
-        require(self.amount > 0, Code.ZERO_AMOUNT, "the amount is zero")
+        require(self.amount > 0, Code.ZERO_AMOUNT, "the disputed amount must be greater than zero")
 
 
 @dataclass(frozen=True, slots=True)
@@ -146,7 +146,7 @@ class Reprice(Record):
     KIND = Kind.REPRICE
     LAYOUT = Head(cited=u64_at(8), amount=u128_at(24), occurred_at_ns=u64_at(72))
     BOOKED = Booking.NOTHING
-    SAID: ClassVar[Said] = {"": "priced again"}
+    SAID: ClassVar[Said] = {"": "repriced"}
     SIGNERS = signed_by(Scope.OWNER, Scope.METER)
     HISTORY_TAG = 39
 

@@ -32,7 +32,7 @@ class Delegate(Record):
     parent: PublicKey = NO_KEY
 
     def _check(self) -> None:
-        require(self.key != self.parent, Code.BAD_FIELD, "a key under itself")
+        require(self.key != self.parent, Code.BAD_FIELD, "a key cannot be its own parent")
 
 
 @dataclass(frozen=True, slots=True)

@@ -37,11 +37,11 @@ class Destination:
     amount: int
 
     def __post_init__(self) -> None:
-        require_length("the ledger of a destination", self.ledger, _LEDGER_BYTES)
-        require_id("the account of a destination", self.account)
-        require_uint("the amount of a destination", self.amount, 256**_AMOUNT_BYTES - 1)
-        require(self.account != NO_ID, Code.BAD_FIELD, "the destination names no account")
-        require(self.amount > 0, Code.BAD_FIELD, "the amount of the destination is zero")
+        require_length("the destination ledger prefix", self.ledger, _LEDGER_BYTES)
+        require_id("the destination account", self.account)
+        require_uint("the destination amount", self.amount, 256**_AMOUNT_BYTES - 1)
+        require(self.account != NO_ID, Code.BAD_FIELD, "the destination account is missing")
+        require(self.amount > 0, Code.BAD_FIELD, "the destination amount must be greater than zero")
 
     @classmethod
     def of(cls, ledger_id: LedgerId, account: AccountId, amount: int) -> Self:
@@ -107,19 +107,19 @@ class ReturnReason(IntEnum):
     @classmethod
     def text_of(cls, reason: int) -> str:
         """Returns the description of a reason code, including an unknown one."""
-        return _TEXTS.get(reason, f"Number {reason}, which this release does not know.")
+        return _TEXTS.get(reason, f"Unknown reason code {reason}.")
 
 
 _TEXTS: Final[dict[int, str]] = {
     ReturnReason.NONE: "The payee of the hold gave no reason.",
-    ReturnReason.NO_ROUTE: "The agent has no route to that ledger.",
-    ReturnReason.AMOUNT: "The amount is below the least or above the most that the route takes.",
+    ReturnReason.NO_ROUTE: "The relayer has no route to the destination ledger.",
+    ReturnReason.AMOUNT: "The amount is outside the route's minimum and maximum.",
     ReturnReason.PRICE: "The hold does not cover the price and the fee.",
-    ReturnReason.NOT_ALLOWED: "The route is not open to this payer or this payee.",
-    ReturnReason.PAYEE_UNKNOWN: "The other ledger has no such account.",
-    ReturnReason.PAYEE_REFUSES: "The account on the other ledger takes no money.",
-    ReturnReason.PAYEE_UNIT: "The account on the other ledger has another unit than the route.",
-    ReturnReason.BUSY: "The agent has too much under way.",
-    ReturnReason.TOO_LATE: "The hold expires too soon for the agent to pay safely.",
+    ReturnReason.NOT_ALLOWED: "The route is not available to this payer or this payee.",
+    ReturnReason.PAYEE_UNKNOWN: "The destination account was not found.",
+    ReturnReason.PAYEE_REFUSES: "The destination account cannot receive payments.",
+    ReturnReason.PAYEE_UNIT: "The destination account's unit does not match the route.",
+    ReturnReason.BUSY: "The relayer has too many payments in flight.",
+    ReturnReason.TOO_LATE: "The hold expires too soon for the relayer to pay safely.",
     ReturnReason.CLOSED: "The route is closed.",
 }

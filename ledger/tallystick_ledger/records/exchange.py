@@ -80,7 +80,11 @@ class SignedExchange(Packed):
     def __post_init__(self) -> None:
         self.LAYOUT.check(self)
         are_amounts = self.give > 0 and self.take > 0 and self.cap > 0
-        require(are_amounts, Code.ZERO_AMOUNT, "an exchange of nothing")
+        require(
+            are_amounts,
+            Code.ZERO_AMOUNT,
+            "an exchange quote's give, take and cap must be greater than zero",
+        )
 
     @property
     def quote_id(self) -> QuoteId:
@@ -130,7 +134,11 @@ class Exchange(Packed):
 
     def __post_init__(self) -> None:
         self.LAYOUT.check(self)
-        require(self.output > 0, Code.ZERO_AMOUNT, "an output of zero")
+        require(
+            self.output > 0,
+            Code.ZERO_AMOUNT,
+            "the exchange's output amount must be greater than zero",
+        )
 
     @classmethod
     def decode(cls, content: bytes) -> Self:

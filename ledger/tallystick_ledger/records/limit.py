@@ -49,7 +49,7 @@ class Limit(Record):
         subject=bytes_at(80, 32),
     )
     BOOKED = Booking.NOTHING
-    SAID: ClassVar[Said] = {"SET": "set limit", "END": "ended limit"}
+    SAID: ClassVar[Said] = {"SET": "set limit", "END": "removed limit"}
     SIGNERS: ClassVar[Signers] = {
         "of target KEY": frozenset({Scope.OWNER, Scope.SPEND}),
         "of other targets": frozenset({Scope.OWNER}),
@@ -66,16 +66,36 @@ class Limit(Record):
     def _check(self) -> None:
         is_held = self.window is LimitWindow.HELD
         of_payee = self.target is LimitTarget.PAYEE
-        require(is_held == of_payee, Code.BAD_FIELD, "HELD is for a payee, and nothing else is")
+        require(
+            is_held == of_payee,
+            Code.BAD_FIELD,
+            "the HELD window and the PAYEE target can only be used together",
+        )
         has_days = self.window in (LimitWindow.DAY, LimitWindow.MONTH)
-        require(has_days or self.zone == NO_ID, Code.BAD_FIELD, "a zone without days")
+        require(
+            has_days or self.zone == NO_ID,
+            Code.BAD_FIELD,
+            "a time zone is only allowed for DAY and MONTH limits",
+        )
         is_end = self.operation is LimitOperation.END
         of_end = self.amount == 0 and self.zone == NO_ID
-        require(of_end or not is_end, Code.BAD_FIELD, "END with an amount or a zone")
+        require(
+            of_end or not is_end,
+            Code.BAD_FIELD,
+            "removing a limit (END) must not specify an amount or a time zone",
+        )
         first, second = self.subject[: limits.ID_BYTES], self.subject[limits.ID_BYTES :]
         is_one = self.target in (LimitTarget.ACCOUNT, LimitTarget.PRINCIPAL)
-        require(not is_one or second == NO_ID, Code.BAD_FIELD, "16 bytes for an id")
-        require(not of_payee or first != second, Code.BAD_FIELD, "one account pays itself")
+        require(
+            not is_one or second == NO_ID,
+            Code.BAD_FIELD,
+            "the subject of an account or principal limit must be a 16-byte id padded with zeros",
+        )
+        require(
+            not of_payee or first != second,
+            Code.BAD_FIELD,
+            "the payer and payee accounts of a PAYEE limit must differ",
+        )
 
     def case(self, _signing_key: PublicKey, /) -> str:
         """Returns the `SIGNERS` key, which depends on whether the target is a key."""

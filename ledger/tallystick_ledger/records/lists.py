@@ -34,7 +34,7 @@ class List(Record):
     KIND = Kind.LIST
     LAYOUT = Head(count=u16_at(6))
     BOOKED = Booking.NOTHING
-    SAID: ClassVar[Said] = {"": "made list"}
+    SAID: ClassVar[Said] = {"": "created list"}
     SIGNERS = signed_by(Scope.OWNER)
 
     ids: tuple[bytes, ...]
@@ -44,7 +44,9 @@ class List(Record):
         before = NO_ID
         for member in self.ids:
             require_id("id", member)
-            require(before < member, Code.BAD_FIELD, "ids are not ascending, or zero")
+            require(
+                before < member, Code.BAD_FIELD, "list ids must be non-zero and strictly ascending"
+            )
             before = member
 
     @property
@@ -66,7 +68,11 @@ class List(Record):
         _, cont_count = check_kind_and_flags(cls, head)
         (count,) = cls.LAYOUT.unpack(head)
         _require_count(count)
-        require(cont_count == _conts(count), Code.CONT_NOT_ALLOWED, f"{cont_count} CONTs")
+        require(
+            cont_count == _conts(count),
+            Code.CONT_NOT_ALLOWED,
+            f"wrong number of CONT records for the list's length: {cont_count}",
+        )
         check_zero(head, cls.LAYOUT.reserved_with_conts)
         end = limits.ID_BYTES * count
         check_zero(content, ((end, len(content)),))
@@ -75,7 +81,11 @@ class List(Record):
 
 
 def _require_count(count: int) -> None:
-    require(1 <= count <= limits.MAX_LIST_IDS, Code.BAD_FIELD, f"{count} ids")
+    require(
+        1 <= count <= limits.MAX_LIST_IDS,
+        Code.BAD_FIELD,
+        f"invalid list length: {count} ids; expected 1 to 256",
+    )
 
 
 def _conts(count: int) -> int:

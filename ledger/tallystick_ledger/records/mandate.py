@@ -39,7 +39,7 @@ class Mandate(Record):
         expires_at_ns=u64_at(72),
     )
     BOOKED = Booking.NOTHING
-    SAID: ClassVar[Said] = {"": "permitted charges"}
+    SAID: ClassVar[Said] = {"": "authorized charges"}
     SIGNERS = signed_by(Scope.OWNER)
     HISTORY_TAG = 16
 
@@ -52,9 +52,17 @@ class Mandate(Record):
 
     def _check(self) -> None:
         require_id("card", self.card)
-        require(self.payee != NO_ID, Code.BAD_FIELD, "a mandate for nobody")
-        require(self.cap > 0 and self.cap_each > 0, Code.ZERO_AMOUNT, "a cap of zero")
-        require(self.cap_each <= self.cap, Code.BAD_FIELD, "one charge may exceed them all")
+        require(self.payee != NO_ID, Code.BAD_FIELD, "the mandate's payee is missing")
+        require(
+            self.cap > 0 and self.cap_each > 0,
+            Code.ZERO_AMOUNT,
+            "the mandate's caps must be greater than zero",
+        )
+        require(
+            self.cap_each <= self.cap,
+            Code.BAD_FIELD,
+            "the mandate's per-charge cap must not exceed its total cap",
+        )
 
     @property
     def record_count(self) -> int:
@@ -69,7 +77,11 @@ class Mandate(Record):
         head, flags, content = cont.read(cls, data, (0, 1))
         check_zero(content, ((limits.ID_BYTES, len(content)),))
         card = content[: limits.ID_BYTES] or _ANY
-        require(card != _ANY or not content, Code.BAD_FIELD, "a CONT that names no card")
+        require(
+            card != _ANY or not content,
+            Code.BAD_FIELD,
+            "the mandate's CONT record must contain a rate card id",
+        )
         return cls._of(head, flags, card=card)
 
 

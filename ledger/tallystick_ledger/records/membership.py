@@ -124,7 +124,12 @@ class NodeDetails(Packed):
         require_length("possession", self.cosigner_possession, limits.SIGNATURE_BYTES)
         is_text = _ADDRESSES.fullmatch(self.addresses) is not None
         fits = is_text and len(self.addresses) <= limits.ADDRESSES_BYTES
-        require(fits, Code.BAD_FIELD, "a node has an address for nodes, and one for clients")
+        require(
+            fits,
+            Code.BAD_FIELD,
+            "invalid node addresses: expected a peer address and at least one client address, "
+            "within 296 ASCII characters",
+        )
 
     @classmethod
     def prove(
@@ -170,7 +175,7 @@ class Node(Record):
     SAID: ClassVar[Said] = {
         "INVITE": "invited node",
         "CHANGE": "changed keys and addresses of node",
-        "PROMOTE": "let node vote",
+        "PROMOTE": "promoted node",
         "REMOVE": "removed node",
     }
     SIGNERS = signed_by(Scope.OPERATE)
@@ -182,12 +187,18 @@ class Node(Record):
 
     def __post_init__(self) -> None:
         require_uint("Raft id", self.raft_id, limits.MAX_RAFT_ID)
-        require(self.raft_id > 0, Code.BAD_FIELD, "Raft ids count from 1")
+        require(self.raft_id > 0, Code.BAD_FIELD, "the Raft id must be at least 1")
         roles = {NodeRole.LEARNER, NodeRole.VOTER}
         permitted = roles if self.operation is NodeOperation.INVITE else {None}
-        require(self.role in permitted, Code.BAD_FIELD, f"{self.operation.name} as {self.role}")
+        require(
+            self.role in permitted,
+            Code.BAD_FIELD,
+            f"invalid role {self.role} for operation {self.operation.name}",
+        )
         if (self.details is None) is (self.operation in _WITH_DETAILS):
-            raise FieldError("INVITE and CHANGE have details, and no others")
+            raise FieldError(
+                "node details are required for INVITE and CHANGE, and not allowed otherwise"
+            )
 
     @property
     def record_count(self) -> int:
@@ -204,7 +215,11 @@ class Node(Record):
         number, role, raft_id = cls.LAYOUT.unpack(head)
         operation = enum_field(NodeOperation, number)
         conts = _conts(operation)
-        require(cont_count == conts, Code.CONT_NOT_ALLOWED, f"{cont_count} CONTs, not {conts}")
+        require(
+            cont_count == conts,
+            Code.CONT_NOT_ALLOWED,
+            f"wrong number of CONT records: expected {conts}, got {cont_count}",
+        )
         check_zero(head, cls.LAYOUT.reserved_with_conts if conts else cls.LAYOUT.reserved)
         named = enum_field(NodeRole, role) if role else None
         return cls(operation, raft_id, named, NodeDetails.decode(content) if conts else None)
@@ -237,7 +252,7 @@ class Members(Record):
         keys=packed_at(16, NodeKeys),
     )
     BOOKED = Booking.NOTHING
-    SAID: ClassVar[Said] = {"": "changed configuration of nodes"}
+    SAID: ClassVar[Said] = {"": "changed membership"}
     SIGNERS = signed_by(Scope.NODE)
 
     role: NodeRole
@@ -248,7 +263,11 @@ class Members(Record):
     def __post_init__(self) -> None:
         require_uint("Raft id", self.raft_id, limits.MAX_RAFT_ID)
         require_uint("number", self.number, limits.MAX_U32)
-        require(self.role is not NodeRole.INVITED, Code.BAD_FIELD, "NODE invites")
+        require(
+            self.role is not NodeRole.INVITED,
+            Code.BAD_FIELD,
+            "a MEMBERS record cannot set the role INVITED; use a NODE record",
+        )
 
 
 @dataclass(frozen=True, slots=True)
@@ -263,7 +282,7 @@ class Quorum(Record):
     SINCE = 3
     LAYOUT = Head(quorum=u16_at(6))
     BOOKED = Booking.NOTHING
-    SAID: ClassVar[Said] = {"": "changed how many operators decide"}
+    SAID: ClassVar[Said] = {"": "changed operator quorum"}
     SIGNERS = signed_by(Scope.OPERATE)
 
     quorum: int
@@ -271,7 +290,7 @@ class Quorum(Record):
     def __post_init__(self) -> None:
         require_uint("quorum", self.quorum, limits.MAX_U16)
         fits = 1 <= self.quorum <= limits.MAX_OPERATORS
-        require(fits, Code.BAD_FIELD, f"a quorum of {self.quorum}")
+        require(fits, Code.BAD_FIELD, f"invalid operator quorum {self.quorum}: expected 1 to 16")
 
 
 @dataclass(frozen=True, slots=True)
@@ -287,7 +306,7 @@ class Authority(Record):
     SINCE = 3
     LAYOUT = Head(operation=u16_at(6, AuthorityOperation), certificate_hash=bytes_at(8, 32))
     BOOKED = Booking.NOTHING
-    SAID: ClassVar[Said] = {"ADD": "added TLS authority", "END": "ended TLS authority"}
+    SAID: ClassVar[Said] = {"ADD": "added TLS authority", "END": "removed TLS authority"}
     SIGNERS = signed_by(Scope.OPERATE)
 
     operation: AuthorityOperation

@@ -125,7 +125,7 @@ class Meter(Record):
         if by_quote:
             end = ServedUsage.conts_end(content, _TERMS.size)
         usage = ServedUsage.decode(content[:end], _TERMS.size)
-        require(priced_by <= 1, Code.BAD_FIELD, "priced by nothing known")
+        require(priced_by <= 1, Code.BAD_FIELD, "invalid by_quote field: expected 0 or 1")
         quote = decode_named(content[end:], content[: limits.ID_BYTES])
         return cls._of(head, flags, usage=usage, quote=quote, **_TERMS.read(content[: _TERMS.size]))
 

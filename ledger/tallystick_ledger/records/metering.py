@@ -137,7 +137,11 @@ class Reserve(Record):
         mode, head, flags, content = _read_reserve(data)
         is_quote = enum_field(ReserveMode, mode) is ReserveMode.QUOTE
         is_mandated = bool(flags & Flags.MANDATED)
-        require(bool(content) or not is_mandated, Code.BAD_FIELD, "a mandate is for priced holds")
+        require(
+            bool(content) or not is_mandated,
+            Code.BAD_FIELD,
+            "a hold under a mandate must be priced by a rate card or quote",
+        )
         terms_end = TERMS_CONTS * limits.CONT_PAYLOAD_BYTES
         terms = None
         if content:
@@ -178,7 +182,7 @@ class Extend(Record):
         require(
             self.additional > 0 or self.expires_at_ns > 0,
             Code.BAD_FIELD,
-            "neither an amount nor an expiry",
+            "extending a hold requires an additional amount or a new expiry",
         )
 
     @property
@@ -234,12 +238,24 @@ class Capture(Record):
 
     def _check(self) -> None:
         if self.destination is None:
-            require(not self.delivered, Code.BAD_FIELD, "`delivered` needs a destination")
+            require(
+                not self.delivered,
+                Code.BAD_FIELD,
+                "a capture with `delivered` requires a destination",
+            )
         else:
             _check_destination(self.destination, is_flat=self.usage is None)
-            require(self.delivered > 0, Code.BAD_FIELD, "a destination needs `delivered`")
-            require(self.final, Code.BAD_FIELD, "only a final capture names a destination")
-        require(self.amount > 0 or self.final, Code.ZERO_AMOUNT, "only FINAL may capture nothing")
+            require(
+                self.delivered > 0,
+                Code.BAD_FIELD,
+                "a capture with a destination requires `delivered`",
+            )
+            require(self.final, Code.BAD_FIELD, "a capture with a destination must be final")
+        require(
+            self.amount > 0 or self.final,
+            Code.ZERO_AMOUNT,
+            "only a final capture may have an amount of zero",
+        )
 
     @property
     def record_count(self) -> int:
@@ -315,7 +331,10 @@ def refuse_crossing(data: BytesLike) -> NoReturn:
         _read_capture(data)
     else:
         check_head(Release, data)
-    raise RecordError(Code.RESERVED_NONZERO, "destinations and reasons need rules version 3")
+    raise RecordError(
+        Code.RESERVED_NONZERO,
+        "cross-ledger destinations and release reasons require rules version 3",
+    )
 
 
 def _read_reserve(data: BytesLike) -> tuple[int, BytesLike, int, bytes]:
@@ -333,7 +352,7 @@ def _read_capture(data: BytesLike) -> tuple[BytesLike, int, bytes]:
 def _check_destination(destination: object, *, is_flat: bool) -> None:
     if not isinstance(destination, Destination):
         raise FieldError(f"destination must be a Destination, not {type(destination).__name__}")
-    require(is_flat, Code.BAD_FIELD, "only a flat hold has a destination")
+    require(is_flat, Code.BAD_FIELD, "only a flat hold can have a cross-ledger destination")
 
 
 def _without_hash(head: BytesLike) -> bytearray:

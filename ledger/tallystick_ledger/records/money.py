@@ -117,7 +117,9 @@ class Transfer(Record):
         if self.exchange is not None:
             takes_it_to = self.exchange.quote.take_account
         is_paid = takes_it_to == self.credit_account
-        require(is_paid, Code.BAD_FIELD, "the quote is paid to another account")
+        require(
+            is_paid, Code.BAD_FIELD, "the transfer must pay the account named in the exchange quote"
+        )
 
     @property
     def record_count(self) -> int:

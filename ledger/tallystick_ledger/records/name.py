@@ -84,12 +84,14 @@ class Name(Record):
         kind_number, length, text = cls.LAYOUT.unpack(head)
         name_kind = enum_field(NameKind, kind_number)
         require(
-            1 <= length <= limits.MAX_NAME_BYTES, Code.BAD_FIELD, f"length {length} of the text"
+            1 <= length <= limits.MAX_NAME_BYTES,
+            Code.BAD_FIELD,
+            f"invalid name length {length}: expected 1 to 256 bytes",
         )
         require(
             cont_count == _cont_count(length),
             Code.CONT_NOT_ALLOWED,
-            f"{length} bytes of text with {cont_count} CONTs",
+            f"wrong number of CONT records for a name of {length} bytes: {cont_count}",
         )
         field = text + content
         check_zero(field, ((length, len(field)),))
@@ -103,13 +105,15 @@ def _cont_count(length: int) -> int:
 def _check_text(raw: bytes) -> str:
     """Decodes a name, checking its length and that it has no control characters."""
     require(
-        1 <= len(raw) <= limits.MAX_NAME_BYTES, Code.BAD_FIELD, f"length {len(raw)} of the text"
+        1 <= len(raw) <= limits.MAX_NAME_BYTES,
+        Code.BAD_FIELD,
+        f"invalid name length {len(raw)}: expected 1 to 256 bytes",
     )
     try:
         text = raw.decode("utf-8")
     except UnicodeDecodeError:
         text = ""
-    require(text != "", Code.BAD_FIELD, "the text is not UTF-8")
+    require(text != "", Code.BAD_FIELD, "the name is not valid UTF-8")
     control = any(byte < _FIRST_PRINTABLE or byte == _DELETE for byte in raw)
-    require(not control, Code.BAD_FIELD, "the text has control characters")
+    require(not control, Code.BAD_FIELD, "the name must not contain control characters")
     return text

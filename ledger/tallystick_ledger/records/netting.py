@@ -15,7 +15,7 @@ from tallystick_ledger.records.kinds import Booking, Kind, Said, Scope, signed_b
 
 
 def _require_window(window: int) -> None:
-    require(window > 0, Code.BAD_FIELD, "windows are numbered from 1")
+    require(window > 0, Code.BAD_FIELD, "the netting window number must be at least 1")
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,9 +42,15 @@ class Join(Record):
 
     def _check(self) -> None:
         require(
-            self.maximum_debit <= limits.MAX_DEBIT, Code.BAD_FIELD, "a maximum debit above 2**80"
+            self.maximum_debit <= limits.MAX_DEBIT,
+            Code.BAD_FIELD,
+            "the maximum debit must not exceed 2**80",
         )
-        require(self.account != self.settlement_account, Code.SELF_TRANSFER, "both are one account")
+        require(
+            self.account != self.settlement_account,
+            Code.SELF_TRANSFER,
+            "the settlement account must differ from the netting account",
+        )
 
 
 @dataclass(frozen=True, slots=True)

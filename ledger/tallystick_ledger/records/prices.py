@@ -74,9 +74,17 @@ class Card(Record):
     def _check(self) -> None:
         require_id("supersedes", self.supersedes)
         fits = 1 <= self.line_count <= limits.MAX_CARD_LINES
-        require(fits, Code.BAD_FIELD, f"{self.line_count} lines")
+        require(
+            fits,
+            Code.BAD_FIELD,
+            f"invalid number of price lines {self.line_count}: expected 1 to 4,096",
+        )
         count = len(self.length_meters)
-        require(count <= limits.MAX_LENGTH_METERS, Code.BAD_FIELD, f"{count} meters")
+        require(
+            count <= limits.MAX_LENGTH_METERS,
+            Code.BAD_FIELD,
+            f"too many length meters: {count}; the maximum is 16",
+        )
         check_names(self.length_meters)
 
     @property
@@ -97,8 +105,16 @@ class Card(Record):
         head, conts = cont.split(data)
         flags, cont_count = check_kind_and_flags(cls, head)
         count = int.from_bytes(head[cls.LAYOUT.slice_of("meter_count")], "little")
-        require(count <= limits.MAX_LENGTH_METERS, Code.BAD_FIELD, f"{count} meters")
-        require(cont_count == _card_conts(count), Code.CONT_NOT_ALLOWED, f"{cont_count} CONTs")
+        require(
+            count <= limits.MAX_LENGTH_METERS,
+            Code.BAD_FIELD,
+            f"too many length meters: {count}; the maximum is 16",
+        )
+        require(
+            cont_count == _card_conts(count),
+            Code.CONT_NOT_ALLOWED,
+            f"wrong number of CONT records for the rate card: {cont_count}",
+        )
         check_zero(head, cls.LAYOUT.reserved_with_conts)
         content = cont.content(conts)
         end = limits.ID_BYTES * (1 + count)
@@ -147,13 +163,27 @@ class Price(Record):
     def _check(self) -> None:
         for name in ("tier", "region", "same_as"):
             require_id(name, getattr(self, name))
-        require(self.window.is_valid, Code.BAD_FIELD, f"no window: {self.window}")
+        require(self.window.is_valid, Code.BAD_FIELD, f"invalid time window: {self.window}")
         follows = self.same_as != NO_ID
-        require(not (self.free and follows), Code.BAD_FIELD, "FREE and SAME_AS")
-        require(self.same_as != self.meter, Code.BAD_FIELD, "SAME_AS itself")
+        require(
+            not (self.free and follows),
+            Code.BAD_FIELD,
+            "a price line cannot be both FREE and SAME_AS",
+        )
+        require(
+            self.same_as != self.meter,
+            Code.BAD_FIELD,
+            "a price line's SAME_AS cannot refer to its own meter",
+        )
         priceless = self.free or follows
-        require(not (priceless and self.price), Code.BAD_FIELD, "a price with FREE or SAME_AS")
-        require(priceless or self.price > 0, Code.ZERO_AMOUNT, "only FREE has the price zero")
+        require(
+            not (priceless and self.price),
+            Code.BAD_FIELD,
+            "a FREE or SAME_AS price line must have a price of zero",
+        )
+        require(
+            priceless or self.price > 0, Code.ZERO_AMOUNT, "a price of zero requires the FREE flag"
+        )
 
     @property
     def record_count(self) -> int:
@@ -180,7 +210,11 @@ class Price(Record):
         check_zero(content, ((53, len(content)),))
         tier, region, same_as, start, end, weekdays = _PRICE_CONT.unpack(content)
         says_same_as = bool(flags & Flags.SAME_AS)
-        require(says_same_as == any(same_as), Code.BAD_FIELD, "SAME_AS without a meter, or not")
+        require(
+            says_same_as == any(same_as),
+            Code.BAD_FIELD,
+            "the SAME_AS flag must be set if and only if a same_as meter is given",
+        )
         return cls._of(
             head,
             flags,

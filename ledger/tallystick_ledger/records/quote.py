@@ -72,7 +72,7 @@ class QuoteLine(Packed):
     def __post_init__(self) -> None:
         self.LAYOUT.check(self)
         named = NO_ID not in (self.model, self.meter)
-        require(named, Code.BAD_FIELD, "a line of no model or meter")
+        require(named, Code.BAD_FIELD, "a quote line requires a model and a meter")
 
     @property
     def place(self) -> bytes:
@@ -123,12 +123,16 @@ class SignedQuote:
         _TERMS.check(self)
         require_length("signature", self.signature, limits.SIGNATURE_BYTES)
         is_count = 1 <= len(self.lines) <= limits.MAX_QUOTE_LINES
-        require(is_count, Code.BAD_FIELD, f"{len(self.lines)} lines")
+        require(
+            is_count,
+            Code.BAD_FIELD,
+            f"invalid number of quote lines {len(self.lines)}: expected 1 to 16",
+        )
         places = [line.place for line in self.lines]
         is_ordered = places == sorted(set(places))
-        require(is_ordered, Code.BAD_FIELD, "lines are not ascending")
+        require(is_ordered, Code.BAD_FIELD, "quote lines must be sorted and distinct")
         are_priced = self.cap > 0 and all(line.price > 0 for line in self.lines)
-        require(are_priced, Code.ZERO_AMOUNT, "a cap or a price of zero")
+        require(are_priced, Code.ZERO_AMOUNT, "a quote's cap and prices must be greater than zero")
 
     @property
     def quote_id(self) -> QuoteId:
@@ -158,11 +162,13 @@ class SignedQuote:
         """Decodes a quote from the zero-padded payload of CONT records."""
         (count,) = _HEAD.unpack_from(content)
         is_count = 1 <= count <= limits.MAX_QUOTE_LINES
-        require(is_count, Code.BAD_FIELD, f"{count} lines")
+        require(
+            is_count, Code.BAD_FIELD, f"invalid number of quote lines {count}: expected 1 to 16"
+        )
         size = _size_of(count)
         conts = len(content) // limits.CONT_PAYLOAD_BYTES
         fits = conts == -(-size // limits.CONT_PAYLOAD_BYTES)
-        require(fits, Code.CONT_NOT_ALLOWED, f"a quote in {conts} CONTs")
+        require(fits, Code.CONT_NOT_ALLOWED, f"wrong number of CONT records for the quote: {conts}")
         check_zero(content, ((2, _HEAD.size), (size, len(content))))
         return cls.of_body(content[_HEAD.size : size])
 
@@ -201,5 +207,9 @@ def decode_named(content: bytes, quote_id: bytes) -> SignedQuote | None:
     if not content:
         return None
     quote = SignedQuote.decode(content)
-    require(quote.quote_id == quote_id, Code.BAD_FIELD, "another quote than the one named")
+    require(
+        quote.quote_id == quote_id,
+        Code.BAD_FIELD,
+        "the attached quote does not match the quote id in the record",
+    )
     return quote

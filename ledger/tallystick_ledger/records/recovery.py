@@ -43,7 +43,11 @@ class Recover(Record):
 
     def _check(self) -> None:
         is_bounded = limits.MIN_RECOVERY_NS <= self.delay_ns <= limits.MAX_RECOVERY_NS
-        require(is_bounded, Code.BAD_FIELD, "a recovery takes 72 hours to 30 days")
+        require(
+            is_bounded,
+            Code.BAD_FIELD,
+            "the key recovery delay must be between 72 hours and 30 days",
+        )
 
 
 @dataclass(frozen=True, slots=True)

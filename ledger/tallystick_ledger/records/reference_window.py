@@ -26,7 +26,7 @@ class ReferenceWindow(Record):
     SINCE = 3
     LAYOUT = Head(window_ns=u64_at(8), cap=u32_at(16))
     BOOKED = Booking.NOTHING
-    SAID: ClassVar[Said] = {"": "changed how long references are remembered"}
+    SAID: ClassVar[Said] = {"": "changed idempotency key retention"}
     SIGNERS = signed_by(Scope.OPERATE)
 
     window_ns: int
@@ -35,5 +35,9 @@ class ReferenceWindow(Record):
     def _check(self) -> None:
         shortest, longest = limits.MIN_REFERENCE_WINDOW_NS, limits.MAX_REFERENCE_WINDOW_NS
         fits = shortest <= self.window_ns <= longest
-        require(fits, Code.BAD_FIELD, "references are remembered for 1 s to 400 days")
-        require(self.cap > 0, Code.BAD_FIELD, "a cap of no references")
+        require(
+            fits,
+            Code.BAD_FIELD,
+            "the retention of idempotency keys must be between 1 second and 400 days",
+        )
+        require(self.cap > 0, Code.BAD_FIELD, "the quota of idempotency keys must be at least 1")

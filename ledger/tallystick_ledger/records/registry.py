@@ -74,7 +74,8 @@ class Principal(Record):
         require(
             self.principal_type in REGISTRABLE_TYPES,
             Code.BAD_FIELD,
-            f"principals of type {self.principal_type} stand in a genesis only",
+            f"principals of type {self.principal_type} cannot be registered with a PRINCIPAL "
+            "record",
         )
 
     def case(self, _signing_key: PublicKey, /) -> str:
@@ -85,7 +86,11 @@ class Principal(Record):
         """Rejects the OPERATOR type under rules versions that do not support it."""
         knows_operators = Rules.of(version).operators_agree
         is_known = knows_operators or self.principal_type is not PrincipalType.OPERATOR
-        require(is_known, Code.BAD_FIELD, "operators stand in the genesis only")
+        require(
+            is_known,
+            Code.BAD_FIELD,
+            "under this rules version, operators can only be defined in the genesis",
+        )
 
 
 @dataclass(frozen=True, slots=True)
@@ -133,15 +138,17 @@ class Key(Record):
 
     def _check(self) -> None:
         if self.operation is KeyOperation.ADD:
-            why = "ADD takes no scope of nodes"
+            why = "adding a key requires a scope other than NODE"
             require(self.scope in ADDABLE_SCOPES, Code.BAD_FIELD, why)
         else:
-            require(self.scope is None, Code.BAD_FIELD, "only ADD has a scope")
+            require(
+                self.scope is None, Code.BAD_FIELD, "only the ADD operation can specify a key scope"
+            )
         if self.operation is KeyOperation.REVOKE:
             require(
                 self.until_ns == 0 and self.possession == NO_POSSESSION,
                 Code.RESERVED_NONZERO,
-                "REVOKE has neither until_ns nor a proof of possession",
+                "REVOKE must not specify until_ns or a proof of possession",
             )
 
     def case(self, signing_key: PublicKey, /) -> str:
@@ -158,7 +165,11 @@ class Key(Record):
         """Rejects the OPERATE and REGISTER scopes under rules versions without them."""
         is_known = self.scope not in {Scope.OPERATE, Scope.REGISTER}
         is_known |= Rules.of(version).operators_agree
-        require(is_known, Code.BAD_FIELD, "operators' keys stand in the genesis only")
+        require(
+            is_known,
+            Code.BAD_FIELD,
+            "under this rules version, operator keys can only be defined in the genesis",
+        )
 
 
 @dataclass(frozen=True, slots=True)
@@ -190,6 +201,14 @@ class Account(Record):
 
     def _check(self) -> None:
         if self.operation is AccountOperation.OPEN:
-            require(self.account == NO_ID, Code.RESERVED_NONZERO, "OPEN names no account")
+            require(
+                self.account == NO_ID,
+                Code.RESERVED_NONZERO,
+                "opening an account must not specify an account id",
+            )
         else:
-            require(self.unit == NO_ID, Code.RESERVED_NONZERO, "only OPEN names a unit")
+            require(
+                self.unit == NO_ID,
+                Code.RESERVED_NONZERO,
+                "only the OPEN operation can specify a unit",
+            )

@@ -100,10 +100,14 @@ class Grant(Record):
     def _check(self) -> None:
         _GRANT_CONT.check(self)
         fits = 1 <= self.ratio <= limits.RATIO_UNITS
-        require(fits, Code.BAD_FIELD, f"a ratio of {self.ratio} parts per million")
-        require(self.amount > 0, Code.ZERO_AMOUNT, "the amount is zero")
+        require(
+            fits,
+            Code.BAD_FIELD,
+            f"invalid grant ratio {self.ratio}: expected 1 to 1,000,000 parts per million",
+        )
+        require(self.amount > 0, Code.ZERO_AMOUNT, "the grant amount must be greater than zero")
         is_own = self.registrar != NO_ID and self.registrar == self.grantee
-        require(not is_own, Code.SELF_DECLARED, "the grantee is the registrar")
+        require(not is_own, Code.SELF_DECLARED, "the grantee cannot be the grant's registrar")
 
     @property
     def record_count(self) -> int:
@@ -159,4 +163,8 @@ class Relation(Record):
     second: PrincipalId
 
     def _check(self) -> None:
-        require(self.first < self.second, Code.BAD_FIELD, "the principals are not ascending")
+        require(
+            self.first < self.second,
+            Code.BAD_FIELD,
+            "the two principal ids of a relation must be distinct and in ascending order",
+        )

@@ -19,7 +19,11 @@ def _encode(reference: str) -> bytes:
         raise FieldError(f"reference must be str, not {type(reference).__name__}")
     raw = reference.encode("utf-8", "surrogatepass")
     fits = 1 <= len(raw) <= _REFERENCE_BYTES and reference.isprintable()
-    require(fits and raw.isascii(), Code.BAD_FIELD, "a reference has 1 to 56 printable characters")
+    require(
+        fits and raw.isascii(),
+        Code.BAD_FIELD,
+        "the suspension reference must be 1 to 56 printable ASCII characters",
+    )
     return raw.ljust(_REFERENCE_BYTES, b"\0")
 
 
@@ -43,7 +47,7 @@ class Suspend(Record):
         ),
     )
     BOOKED = Booking.NOTHING
-    SAID: ClassVar[Said] = {"SUSPEND": "suspended account", "RESUME": "let account go on"}
+    SAID: ClassVar[Said] = {"SUSPEND": "suspended account", "RESUME": "resumed account"}
     SIGNERS = signed_by(Scope.OPERATE)
 
     operation: SuspendOperation

@@ -40,7 +40,7 @@ def check_names(names: tuple[NameId, ...]) -> None:
     before: bytes = NO_ID
     for name in names:
         require_id("name", name)
-        require(before < name, Code.BAD_FIELD, "names are not ascending, or zero")
+        require(before < name, Code.BAD_FIELD, "name ids must be non-zero and strictly ascending")
         before = name
 
 
@@ -52,7 +52,11 @@ def names_of(field: BytesLike) -> tuple[NameId, ...]:
     """
     ids = [bytes(field[at : at + limits.ID_BYTES]) for at in range(0, len(field), limits.ID_BYTES)]
     count = ids.index(NO_ID) if NO_ID in ids else len(ids)
-    require(not any(map(any, ids[count:])), Code.BAD_FIELD, "a name behind a gap")
+    require(
+        not any(map(any, ids[count:])),
+        Code.BAD_FIELD,
+        "invalid list of name ids: a non-zero id follows a zero one",
+    )
     return tuple(NameId(name) for name in ids[:count])
 
 
@@ -103,14 +107,26 @@ class CardTerms(Packed):
     def __post_init__(self) -> None:
         self.LAYOUT.check(self)
         is_one = NO_ID in (self.quote, self.card)
-        require(is_one, Code.RESERVED_NONZERO, "a card and a quote")
+        require(is_one, Code.RESERVED_NONZERO, "a hold cannot specify both a rate card and a quote")
         for names in (self.tiers, self.regions):
-            require(len(names) <= limits.MAX_PERMITTED, Code.BAD_FIELD, f"{len(names)} names")
+            require(
+                len(names) <= limits.MAX_PERMITTED,
+                Code.BAD_FIELD,
+                f"too many tiers or regions: {len(names)}; the maximum is 4",
+            )
             check_names(names)
         is_debt = self.overrun is Overrun.DEBT
-        require(is_debt == (self.debt_limit > 0), Code.BAD_FIELD, "DEBT alone has a debt limit")
+        require(
+            is_debt == (self.debt_limit > 0),
+            Code.BAD_FIELD,
+            "a debt limit is required with overrun policy DEBT, and not allowed otherwise",
+        )
         by_payer = self.mandate == NO_ID
-        require(by_payer or not is_debt, Code.BAD_FIELD, "only a payer agrees to a debt")
+        require(
+            by_payer or not is_debt,
+            Code.BAD_FIELD,
+            "a hold under a mandate cannot use overrun policy DEBT",
+        )
 
     @property
     def priced_by(self) -> CardId:
@@ -127,9 +143,9 @@ class CardTerms(Packed):
         enum_field(Overrun, int.from_bytes(content[cls.LAYOUT.slice_of("overrun")], "little"))
         terms = cls._read(content[:size])
         named = not is_quote or terms.quote != NO_ID
-        require(named, Code.BAD_FIELD, "terms that name no quote")
+        require(named, Code.BAD_FIELD, "a hold in QUOTE mode requires a quote id")
         named = not is_mandated or terms.mandate != NO_ID
-        require(named, Code.BAD_FIELD, "terms that name no mandate")
+        require(named, Code.BAD_FIELD, "a hold with the MANDATED flag requires a mandate id")
         return terms
 
 
@@ -150,10 +166,14 @@ class ServedUsage:
     def __post_init__(self) -> None:
         require_id("tier", self.tier)
         require_id("region", self.region)
-        require(len(self.lines) <= limits.MAX_USAGE_LINES, Code.BAD_FIELD, "too many meters")
+        require(
+            len(self.lines) <= limits.MAX_USAGE_LINES,
+            Code.BAD_FIELD,
+            "too many meters in the usage; the maximum is 32",
+        )
         for _, quantity in self.lines:
             require_u64("quantity", quantity)
-            require(quantity > 0, Code.BAD_FIELD, "a quantity of zero")
+            require(quantity > 0, Code.BAD_FIELD, "usage quantities must be greater than zero")
         check_names(tuple(meter for meter, _ in self.lines))
 
     @property
@@ -180,13 +200,17 @@ class ServedUsage:
         """
         conts = cont.cont_count(cls._end(content, start))
         end = conts * limits.CONT_PAYLOAD_BYTES
-        require(end <= len(content), Code.CONT_NOT_ALLOWED, "too few CONTs")
+        require(end <= len(content), Code.CONT_NOT_ALLOWED, "too few CONT records for the usage")
         return end
 
     @classmethod
     def _end(cls, content: bytes, start: int) -> int:
         _, _, count = _USAGE.unpack_from(content, start)
-        require(count <= limits.MAX_USAGE_LINES, Code.BAD_FIELD, f"{count} meters")
+        require(
+            count <= limits.MAX_USAGE_LINES,
+            Code.BAD_FIELD,
+            f"too many meters in the usage: {count}; the maximum is 32",
+        )
         return start + cls.size_of(count)
 
     @classmethod
@@ -195,7 +219,11 @@ class ServedUsage:
         end = cls._end(content, start)
         tier, region, _ = _USAGE.unpack_from(content, start)
         conts = len(content) // limits.CONT_PAYLOAD_BYTES
-        require(conts == cont.cont_count(end), Code.CONT_NOT_ALLOWED, f"{conts} CONTs")
+        require(
+            conts == cont.cont_count(end),
+            Code.CONT_NOT_ALLOWED,
+            f"wrong number of CONT records for the usage: {conts}",
+        )
         check_zero(content, ((start + 34, start + 40), (end, len(content))))
         pairs = _USAGE_LINE.iter_unpack(content[start + _USAGE.size : end])
         lines = tuple((NameId(meter), quantity) for meter, quantity in pairs)

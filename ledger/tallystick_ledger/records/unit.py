@@ -28,7 +28,10 @@ def encode_symbol(symbol: str) -> bytes:
         raise FieldError(f"symbol must be str, not {type(symbol).__name__}")
     raw = symbol.encode("utf-8", "surrogatepass")
     if not 1 <= len(raw) <= limits.MAX_SYMBOL_BYTES or not _SYMBOL_BYTES.issuperset(raw):
-        raise RecordError(Code.BAD_FIELD, f"symbol {symbol!r} is not 1 to 16 of A-Z 0-9 . - _")
+        raise RecordError(
+            Code.BAD_FIELD,
+            f"invalid symbol {symbol!r}: expected 1 to 16 characters from A-Z 0-9 . - _",
+        )
     return raw.ljust(limits.MAX_SYMBOL_BYTES, b"\0")
 
 
@@ -36,7 +39,10 @@ def decode_symbol(field: bytes) -> str:
     """Decodes a zero-padded unit symbol, raising BAD_FIELD if it is invalid."""
     raw = field.rstrip(b"\0")
     if not raw or not _SYMBOL_BYTES.issuperset(raw):
-        raise RecordError(Code.BAD_FIELD, f"symbol {field!r} is not 1 to 16 of A-Z 0-9 . - _")
+        raise RecordError(
+            Code.BAD_FIELD,
+            f"invalid symbol {field!r}: expected 1 to 16 characters from A-Z 0-9 . - _",
+        )
     return raw.decode("ascii")
 
 
@@ -60,7 +66,7 @@ class Unit(Record):
         settlement_unit=or_none(id_at(40)),
     )
     BOOKED = Booking.NOTHING
-    SAID: ClassVar[Said] = {"": "made unit"}
+    SAID: ClassVar[Said] = {"": "created unit"}
     SIGNERS = signed_by(Scope.OPERATE, Scope.REGISTER)
     HISTORY_TAG = 2
 
@@ -73,14 +79,14 @@ class Unit(Record):
         require(
             self.exponent <= limits.MAX_UNIT_EXPONENT,
             Code.BAD_FIELD,
-            f"exponent {self.exponent} is above 18",
+            f"invalid exponent {self.exponent}: expected 0 to 18",
         )
         encode_symbol(self.symbol)
-        require(self.issuer != NO_ID, Code.BAD_FIELD, "the issuer is zero")
+        require(self.issuer != NO_ID, Code.BAD_FIELD, "the unit's issuer is missing")
         if self.settlement_unit is not None:
             require_id("settlement_unit", self.settlement_unit)
             is_named = self.settlement_unit != NO_ID
-            require(is_named, Code.BAD_FIELD, "the settlement unit is zero")
+            require(is_named, Code.BAD_FIELD, "the settlement unit's id must not be zero")
 
     @property
     def flags(self) -> Flags:

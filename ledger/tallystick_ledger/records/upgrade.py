@@ -62,7 +62,7 @@ class Upgrade(Record):
     SINCE = 2
     LAYOUT = Head(version=u16_at(6))
     BOOKED = Booking.NOTHING
-    SAID: ClassVar[Said] = {"": "changed over to newer rules"}
+    SAID: ClassVar[Said] = {"": "upgraded rules"}
     SIGNERS = signed_by(Scope.OPERATE)
 
     version: int
@@ -70,12 +70,24 @@ class Upgrade(Record):
 
     def _check(self) -> None:
         is_count = 1 <= len(self.approvals) <= limits.MAX_OPERATORS
-        require(is_count, Code.CONT_NOT_ALLOWED, f"{len(self.approvals)} approvals")
+        require(
+            is_count,
+            Code.CONT_NOT_ALLOWED,
+            f"invalid number of approvals {len(self.approvals)}: expected 1 to 16",
+        )
         for approval in self.approvals:
             Approval.LAYOUT.check(approval)
-        require(self.version > rules.FIRST, Code.BAD_FIELD, "no ledger changes over to version 1")
+        require(
+            self.version > rules.FIRST,
+            Code.BAD_FIELD,
+            "the rules version to upgrade to must be at least 2",
+        )
         keys = [approval.key for approval in self.approvals]
-        require(keys == sorted(set(keys)), Code.BAD_FIELD, "approvals are not ascending")
+        require(
+            keys == sorted(set(keys)),
+            Code.BAD_FIELD,
+            "approvals must be distinct and sorted by key",
+        )
 
     @property
     def record_count(self) -> int:

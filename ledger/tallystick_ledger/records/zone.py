@@ -64,9 +64,15 @@ class Zone(Record):
     def __post_init__(self) -> None:
         if not isinstance(self.name, str):
             raise FieldError(f"name must be str, not {type(self.name).__name__}")
-        require(_NAME.fullmatch(self.name) is not None, Code.BAD_FIELD, "no name of a zone")
+        require(
+            _NAME.fullmatch(self.name) is not None,
+            Code.BAD_FIELD,
+            "invalid time zone name: expected 1 to 32 characters from A-Z a-z 0-9 / _ + -",
+        )
         require_uint("version", self.version, limits.MAX_U32)
-        require(self.version > 0, Code.BAD_FIELD, "versions count from 1")
+        require(
+            self.version > 0, Code.BAD_FIELD, "the time zone table's version must be at least 1"
+        )
         _check_table(self.table)
 
     @property
@@ -93,8 +99,16 @@ class Zone(Record):
         head, content = cont.head_and_content(data)
         _, cont_count = check_kind_and_flags(cls, head)
         count, name, start, horizon, version, offset = cls.LAYOUT.unpack(head)
-        require(count <= limits.MAX_TRANSITIONS, Code.BAD_FIELD, f"{count} transitions")
-        require(cont_count == _conts(count), Code.CONT_NOT_ALLOWED, f"{cont_count} CONTs")
+        require(
+            count <= limits.MAX_TRANSITIONS,
+            Code.BAD_FIELD,
+            f"too many time zone transitions: {count}; the maximum is 64",
+        )
+        require(
+            cont_count == _conts(count),
+            Code.CONT_NOT_ALLOWED,
+            f"wrong number of CONT records for the time zone table: {cont_count}",
+        )
         check_zero(head, cls.LAYOUT.reserved_with_conts if cont_count else cls.LAYOUT.reserved)
         check_zero(content, ((TRANSITION.size * count, len(content)),))
         table = ZoneTable(
@@ -137,12 +151,20 @@ def _conts(count: int) -> int:
 def _check_table(table: ZoneTable) -> None:
     """Checks a zone table's size, the order of its times and the range of its offsets."""
     count = len(table.transitions)
-    require(count <= limits.MAX_TRANSITIONS, Code.BAD_FIELD, f"{count} transitions")
+    require(
+        count <= limits.MAX_TRANSITIONS,
+        Code.BAD_FIELD,
+        f"too many time zone transitions: {count}; the maximum is 64",
+    )
     instants = [table.from_ns, *(at for at, _ in table.transitions), table.horizon_ns]
     for instant in instants:
-        require_u64("an instant", instant)
+        require_u64("a time in the zone table", instant)
     ascend = all(first < second for first, second in pairwise(instants))
-    require(ascend, Code.BAD_FIELD, "the instants do not ascend")
+    require(ascend, Code.BAD_FIELD, "the times in a time zone table must be strictly ascending")
     for offset in (table.first_offset_s, *(offset for _, offset in table.transitions)):
         fits = -limits.MAX_OFFSET_S <= offset <= limits.MAX_OFFSET_S
-        require(fits, Code.BAD_FIELD, f"an offset of {offset} s")
+        require(
+            fits,
+            Code.BAD_FIELD,
+            f"invalid UTC offset {offset} s: expected at most 24 hours in either direction",
+        )

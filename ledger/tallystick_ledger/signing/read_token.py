@@ -71,12 +71,14 @@ class ReadToken:
     def parse(cls, data: bytes) -> "ReadToken":
         """Parses a token without verifying it, raising `TokenError` if it is malformed."""
         if len(data) != limits.READ_TOKEN_BYTES:
-            raise TokenError(f"it has {len(data)} bytes, not {limits.READ_TOKEN_BYTES}")
+            raise TokenError(f"the token has {len(data)} bytes, expected {limits.READ_TOKEN_BYTES}")
         magic, version, reserved, key, expires_at_ns, signature = _LAYOUT.unpack(data)
         if magic != MAGIC or version != FORMAT_VERSION:
-            raise TokenError(f"it is no read token of format version {FORMAT_VERSION}")
+            raise TokenError(
+                f"the token has the wrong magic number or is not of format version {FORMAT_VERSION}"
+            )
         if reserved:
-            raise TokenError("its reserved bytes are not zero")
+            raise TokenError("the token's reserved bytes are not zero")
         return cls(PublicKey(key), TimestampNs(expires_at_ns), Signature(signature))
 
     def check_time(self, now_ns: int) -> None:
@@ -86,11 +88,13 @@ class ReadToken:
         """
         ahead_ns = self.expires_at_ns - now_ns
         if ahead_ns <= 0:
-            raise TokenError(f"it expired {-ahead_ns // 1_000_000} ms ago by this node's clock")
+            raise TokenError(
+                f"the token expired {-ahead_ns // 1000000} ms ago by this node's clock"
+            )
         if ahead_ns > limits.MAX_READ_TOKEN_LIFETIME_NS + limits.READ_TOKEN_SKEW_NS:
             raise TokenError(
-                f"it expires in {ahead_ns // 1_000_000} ms by this node's clock, "
-                f"more than {limits.MAX_READ_TOKEN_LIFETIME_NS // 1_000_000_000} s ahead"
+                f"the token expires in {ahead_ns // 1000000} ms by this node's clock, but the "
+                f"maximum lifetime is {limits.MAX_READ_TOKEN_LIFETIME_NS // 1000000000} s"
             )
 
 
@@ -144,5 +148,5 @@ def verify(data: bytes, ledger_id: LedgerId, method: str, request: bytes, now_ns
     token.check_time(now_ns)
     signed = signed_bytes(ledger_id, token.key, method, request, token.expires_at_ns)
     if not keys.is_valid_signature(token.key, signed, token.signature):
-        raise TokenError("its signature is not one of its key over this very call")
+        raise TokenError("the token's signature is invalid for this request")
     return token

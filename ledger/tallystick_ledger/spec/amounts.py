@@ -31,5 +31,5 @@ def subtract(first: Amount, second: Amount) -> Amount:
 
 def _checked(value: int) -> Amount:
     if not fits(value):
-        raise AmountRangeError(f"{value} is not between 0 and 2**128 - 1")
+        raise AmountRangeError(f"amount out of range: {value} is not between 0 and 2**128 - 1")
     return Amount(value)

@@ -121,16 +121,19 @@ def _parse(state: State, data: bytes) -> Block:
     header = block.header
     if header.first_sequence != state.next_sequence_number:
         raise BlockError(
-            f"it starts at {header.first_sequence}, the ledger goes on at "
+            f"the block starts at sequence number {header.first_sequence}, expected "
             f"{state.next_sequence_number}"
         )
     if header.timestamp_ns < state.min_timestamp_ns:
-        raise BlockError(f"its time {header.timestamp_ns} is before {state.min_timestamp_ns}")
+        raise BlockError(
+            f"the block's timestamp {header.timestamp_ns} is before the minimum, "
+            f"{state.min_timestamp_ns}"
+        )
     if any(envelope.header.ledger_id != state.ledger_id for envelope in block.envelopes):
-        raise BlockError("an envelope is for another ledger")
+        raise BlockError("the block contains an envelope for a different ledger")
     if header.rules_version != state.log_version and not proposals.is_let_in(state, block):
         raise BlockError(
-            f"it follows version {header.rules_version} of the rules, the ledger version "
+            f"the block uses rules version {header.rules_version}, but the ledger uses version "
             f"{state.log_version}"
         )
     return block

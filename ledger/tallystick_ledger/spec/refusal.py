@@ -26,7 +26,7 @@ class Awaited(LedgerError):  # noqa: N818 - an outcome, not an error
     """A proposal was recorded but needs `missing` more operator signatures."""
 
     def __init__(self, missing: int) -> None:
-        super().__init__(f"{missing} more operators have to sign this")
+        super().__init__(f"the proposal needs {missing} more operator signatures")
         self.missing = missing
 
 

@@ -44,7 +44,7 @@ class Journal:
             TransactionError: A transaction is already open.
         """
         if self._steps is not None:
-            raise TransactionError("transactions do not nest")
+            raise TransactionError("cannot begin a transaction: one is already open")
         self._steps = []
 
     def commit(self) -> None:
@@ -151,7 +151,7 @@ class Table(Generic[Key, Row]):
         alias = self._alias_of(row)
         if alias is not None:
             if alias in self._aliases:
-                raise DuplicateRowError(f"two rows with alias {alias!r}")
+                raise DuplicateRowError(f"duplicate secondary key: {alias!r}")
             self._aliases[alias] = key
         for schedule in self.schedules:
             schedule.enter(key, row)

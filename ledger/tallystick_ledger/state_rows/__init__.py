@@ -148,7 +148,7 @@ def digest(ledger_id: LedgerId, rows: Iterable[Row]) -> bytes:
         previous, key_of = None, row_type.key_reader()
         for key, content in sorted([(key_of(each), each) for each in tables[row_type]]):
             if key == previous:
-                raise RowError(f"two rows of table {row_type.TABLE.name} have one key")
+                raise RowError(f"duplicate key in table {row_type.TABLE.name}")
             previous = key
             state.update(_framed(row_type.TABLE, content))
     return state.digest()

@@ -106,18 +106,20 @@ class Row(Packed):
         """Splits concatenated encoded rows, raising `RowError` if the last is truncated."""
         size = cls.LAYOUT.size
         if len(rows) % size:
-            raise RowError(f"{len(rows)} bytes are no rows of {size}")
+            raise RowError(f"invalid length of rows: {len(rows)} bytes is not a multiple of {size}")
         return [rows[start : start + size] for start in range(0, len(rows), size)]
 
     @classmethod
     def decode(cls, data: bytes) -> Self:
         """Decodes a row, raising `RowError` if it is invalid or not canonical."""
         if len(data) != cls.LAYOUT.size:
-            raise RowError(f"a {cls.__name__} has {cls.LAYOUT.size} bytes, not {len(data)}")
+            raise RowError(
+                f"invalid {cls.__name__} length: expected {cls.LAYOUT.size} bytes, got {len(data)}"
+            )
         try:
             row = cls._read(data)
         except ValueError as error:
-            raise RowError(f"no {cls.__name__}: {error}") from error
+            raise RowError(f"invalid {cls.__name__}: {error}") from error
         if row.encode() != data:
             raise RowError(f"reserved bytes of a {cls.__name__} are not zero")
         return row

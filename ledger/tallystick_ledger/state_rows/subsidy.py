@@ -207,7 +207,7 @@ class ListRow(Row):
             ids = int.from_bytes(rows[count], "little")
             size = cls.LAYOUT.size + limits.ID_BYTES * ids
             if len(rows) < size:
-                raise RowError("a list row is cut off")
+                raise RowError("truncated list row")
             found.append(rows[:size])
             rows = rows[size:]
         return found
@@ -218,10 +218,10 @@ class ListRow(Row):
         head = cls.LAYOUT.size
         count = (len(data) - head) // limits.ID_BYTES
         if len(data) != head + limits.ID_BYTES * count or not 1 <= count <= limits.MAX_LIST_IDS:
-            raise RowError(f"a list row of {len(data)} bytes")
+            raise RowError(f"invalid list row length: {len(data)} bytes")
         row = cls._read(data)
         if row.encode() != data or list(row.ids) != sorted(set(row.ids)):
-            raise RowError("no list: count, order or reserved bytes are wrong")
+            raise RowError("invalid list row: wrong count, order or reserved bytes")
         return row
 
     @classmethod

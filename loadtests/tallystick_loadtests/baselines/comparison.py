@@ -164,7 +164,7 @@ def _able(peer: Peer, profile: Profile | None) -> tuple[Profile, ...]:
         return peer.profiles
     if profile not in peer.profiles:
         raise PeerUnableError(
-            f"{peer.title} can do nothing like {profile}; beside it, --profile is one of: "
+            f"{peer.title} does not support the profile {profile}; use --profile with one of: "
             f"{', '.join(peer.profiles)}"
         )
     return (profile,)
@@ -174,7 +174,7 @@ def _pair(peer: Peer, settings: Settings, directory: Path, screen: Screen) -> Pa
     with TemporaryDirectory(prefix="ledger-", dir=directory, ignore_cleanup_errors=True) as place:
         report = run(settings, Path(place), screen)
     if report.lost:
-        raise InvalidRunError(f"{report.lost} acknowledged envelopes are lost")
+        raise InvalidRunError(f"{report.lost} acknowledged envelopes were lost")
     with (
         TemporaryDirectory(prefix="peer-", dir=directory, ignore_cleanup_errors=True) as place,
         screen.phase(peer.title),

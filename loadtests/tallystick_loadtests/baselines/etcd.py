@@ -60,8 +60,8 @@ class Etcd:
         if server is None or load_tool is None:
             missing = " and ".join(name for name, path in found.items() if path is None)
             raise PeerMissingError(
-                f"found no program {missing} on PATH. Both the etcd server and its load tool are "
-                'built with Go: see "Install the peers" in loadtests/README.md'
+                f"{missing} not found on PATH. The etcd server and its load tool are built with "
+                'Go: see "Install the peers" in loadtests/README.md'
             )
         programs = Programs(Path(), environment_without("ETCD_"))
         return cls(server, load_tool, version_in(programs.run(server, "--version")))
@@ -156,6 +156,6 @@ def parse(output: str) -> Figures:
         per_s, p50_s, p99_s = (float(match[1]) for match in found if match)
     except ValueError as error:
         raise PeerFailedError(
-            f"{LOAD_TOOL} printed no rate, median and 99th percentile: {output[-500:]}"
+            f"failed to parse the rate and latencies in the output of {LOAD_TOOL}: {output[-500:]}"
         ) from error
     return Figures(round(per_s, 1), round(p50_s * MS_PER_S, 2), round(p99_s * MS_PER_S, 2))

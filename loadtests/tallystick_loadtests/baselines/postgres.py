@@ -78,16 +78,17 @@ class Postgres:
         binaries = next((place for place in places if _has_all(place)), None)
         if binaries is None:
             raise PeerMissingError(
-                f"found no directory with {', '.join(PROGRAMS)} on PATH or in {DEBIAN}/*/bin. "
-                "Install PostgreSQL, on Debian and Ubuntu with: apt install postgresql"
+                f"PostgreSQL not found: no directory on PATH or in {DEBIAN}/*/bin contains "
+                f"{', '.join(PROGRAMS)}. On Debian and Ubuntu, install it with: apt install "
+                "postgresql"
             )
         programs = Programs(directory, environment_without("PG"), _user_besides_root())
         try:
             programs.run("test", "-x", directory)
         except PeerFailedError as error:
             raise PeerMissingError(
-                f"PostgreSQL refuses to run as root, and the user {USER} cannot reach {directory}: "
-                "choose another place with --dir"
+                f"PostgreSQL refuses to run as root, and the user {USER} cannot access "
+                f"{directory}: choose another directory with --dir"
             ) from error
         version = version_in(programs.run(binaries / "postgres", "--version"))
         return cls(binaries, programs.user, version)
@@ -221,6 +222,6 @@ def parse(output: str, logs: str, transfers_each: int) -> Figures:
     rates = _RATE.findall(output)
     latencies_ms = [int(line.split()[2]) / US_PER_MS for line in logs.splitlines()]
     if not rates or not latencies_ms:
-        raise PeerFailedError(f"pgbench made no transaction: {output[-500:]}")
+        raise PeerFailedError(f"pgbench completed no transactions: {output[-500:]}")
     found = quantiles(latencies_ms)
     return Figures(round(float(rates[-1]) * transfers_each, 1), found["p50"], found["p99"])

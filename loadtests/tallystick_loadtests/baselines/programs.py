@@ -77,7 +77,7 @@ class Programs:
                 output, errors = process.communicate(timeout=timeout_s)
             except subprocess.TimeoutExpired as error:
                 process.kill()
-                raise PeerFailedError(f"{name} did not end within {timeout_s:.0f} s") from error
+                raise PeerFailedError(f"{name} timed out after {timeout_s:.0f} s") from error
             except BaseException:
                 process.kill()
                 raise
@@ -129,7 +129,7 @@ class Programs:
                 start_new_session=True,
             )
         except OSError as error:
-            raise PeerFailedError(f"{Path(command[0]).name} cannot be started: {error}") from error
+            raise PeerFailedError(f"failed to start {Path(command[0]).name}: {error}") from error
 
 
 def wait_until(ready: Callable[[], bool], servers: Sequence[Server]) -> None:
@@ -145,4 +145,4 @@ def wait_until(ready: Callable[[], bool], servers: Sequence[Server]) -> None:
 
 
 def _tail(text: str) -> str:
-    return text[-TAIL_CHARACTERS:].strip() or "it says nothing"
+    return text[-TAIL_CHARACTERS:].strip() or ("no output")

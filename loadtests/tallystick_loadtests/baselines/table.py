@@ -24,16 +24,16 @@ def print_comparisons(found: Comparisons, console: Console) -> None:
     console.print(table)
     machine = found.machine
     console.print(
-        f"Medians; runs of each in turn: {len(found.comparisons[0].pairs)}, of {found.seconds:g} s."
-        f" {processor()}: one thread verifies {machine.verify_per_s:,.0f} signatures/s, the disk "
-        f"syncs {machine.fdatasync_per_s:,.0f} times/s.",
+        f"Medians of {len(found.comparisons[0].pairs)} alternating runs of {found.seconds:g} s "
+        f"each. {processor()}: one thread verifies {machine.verify_per_s:,.0f} signatures/s, the "
+        f"disk syncs {machine.fdatasync_per_s:,.0f} times/s.",
         highlight=False,
     )
     for each in found.comparisons:
         if each.per_verification is not None:
             console.print(
-                f"{each.profile} beside {each.beside}: {each.per_verification} transfers in the "
-                "time that one verification takes.",
+                f"{each.profile} compared with {each.beside}: {each.per_verification} transfers "
+                "in the time that one signature verification takes.",
                 highlight=False,
             )
 

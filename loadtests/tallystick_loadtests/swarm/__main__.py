@@ -31,25 +31,30 @@ from tallystick_loadtests.work_directory import complaints, working_directory
 
 DEFAULT_NODES = 3
 
-app = typer.Typer(help="Load a ledger with locust users.", no_args_is_help=True)
+app = typer.Typer(help="Load-test a ledger with Locust.", no_args_is_help=True)
 
 
 @app.command()
 def run(
-    nodes: Annotated[int, typer.Option(min=1, max=9, help="Nodes of the cluster.")] = DEFAULT_NODES,
-    users: Annotated[int, typer.Option(min=1, help="Users at once.")] = 64,
-    bulk_users: Annotated[int, typer.Option(min=0, help="Of these, send bulk.")] = 1,
-    seconds: Annotated[float, typer.Option(min=1, help="Length of the run.")] = 30.0,
+    nodes: Annotated[
+        int, typer.Option(min=1, max=9, help="Number of nodes in the cluster.")
+    ] = DEFAULT_NODES,
+    users: Annotated[int, typer.Option(min=1, help="Number of concurrent users.")] = 64,
+    bulk_users: Annotated[
+        int, typer.Option(min=0, help="Number of users that send bulk envelopes.")
+    ] = 1,
+    seconds: Annotated[float, typer.Option(min=1, help="Duration of the run, in seconds.")] = 30.0,
     user_rate: Annotated[
-        float, typer.Option(min=0, help="Transfers a second of each user; 0: no limit.")
+        float, typer.Option(min=0, help="Transfers per second per user; 0 for no limit.")
     ] = 0.0,
-    steps: Annotated[str, typer.Option(help="Users of each step, as 8,16,32.")] = "",
-    step_s: Annotated[float, typer.Option(min=1, help="Length of a step.")] = 10.0,
+    steps: Annotated[str, typer.Option(help="Number of users in each step, such as 8,16,32.")] = "",
+    step_s: Annotated[float, typer.Option(min=1, help="Duration of each step, in seconds.")] = 10.0,
     workers: Annotated[
-        int, typer.Option(min=0, help="Locust worker processes; 0: a single process.")
+        int, typer.Option(min=0, help="Number of Locust worker processes; 0 for a single process.")
     ] = 0,
     directory: Annotated[
-        Path | None, typer.Option("--dir", help="Where cluster and logs are made; kept if given.")
+        Path | None,
+        typer.Option("--dir", help="Directory in which to create and keep the cluster and logs."),
     ] = None,
     as_json: Annotated[bool, typer.Option("--json", help="Print one JSON object.")] = False,
 ) -> None:
@@ -72,7 +77,7 @@ def run(
 @app.command("prepare")
 def prepare_load(
     cluster: Annotated[Path, typer.Option(help="Directory of a running cluster.")],
-    out: Annotated[Path, typer.Option(help="Directory to write; give it to locust.")],
+    out: Annotated[Path, typer.Option(help="Directory in which to write the files for Locust.")],
 ) -> None:
     """Create test accounts on a running cluster and write a load directory for Locust."""
     with complaints("locust"):
@@ -89,7 +94,7 @@ def up(directory: _OwnDirectory) -> None:
     with complaints("locust"):
         layout = start_cluster(directory, nodes=DEFAULT_NODES)
         prepare(layout, directory / LOAD)
-    typer.echo(f"locust: {DEFAULT_NODES} nodes run in {directory}", err=True)
+    typer.echo(f"locust: {DEFAULT_NODES} nodes are running in {directory}", err=True)
 
 
 @app.command("check", hidden=True)
@@ -98,8 +103,8 @@ def check(directory: _OwnDirectory) -> None:
     with complaints("locust"):
         acknowledged, lost = read_back(ClusterLayout.open(directory), directory / LOAD)
     typer.echo(
-        f"locust: {lost} of {acknowledged:,} acknowledged envelopes are lost, by the disk of node "
-        f"{READ_NODE}",
+        f"locust: {lost} of {acknowledged:,} acknowledged envelopes are missing from the disk of "
+        f"node {READ_NODE}",
         err=True,
     )
     if lost:
@@ -117,8 +122,8 @@ def _print(report: SwarmReport) -> None:
     for process, seconds in report.cpu_s.items():
         typer.echo(f"{process:<9} {seconds:>8.2f} s of CPU")
     if report.signed_late:
-        typer.echo(f"{report.signed_late} envelopes had to be signed while users ran")
-    bound = "which was the bound" if report.locust_bound else "which left room"
+        typer.echo(f"{report.signed_late} envelopes had to be signed during the run")
+    bound = ("and was the bottleneck") if report.locust_bound else ("and was not the bottleneck")
     typer.echo(
         f"{report.transfers_per_s:,.0f} transfers/s by {report.users} users, "
         f"{report.failures} requests failed, {report.lost} of {report.acknowledged:,} acknowledged "

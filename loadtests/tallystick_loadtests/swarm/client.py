@@ -47,7 +47,7 @@ class SwarmClient:
             try:
                 answer = self._at(address)(message, timeout=PATIENCE_S)
             except grpc.RpcError as error:
-                reason = f"no answer: {error.code().name}"
+                reason = f"no response: {error.code().name}"
             else:
                 code = Code(int.from_bytes(answer.outcomes[:2], "little"))
                 if code not in UNDECIDED:
@@ -71,5 +71,5 @@ def _accepted(answer: wire.SubmitResponse) -> wire.SubmitResponse:
     if bad:
         raise NotAcceptedError(", ".join(sorted(code.name for code in bad)))
     if refused := refused_results(answer.results):
-        raise NotAcceptedError(f"{refused} records were refused")
+        raise NotAcceptedError(f"{refused} records were rejected")
     return answer

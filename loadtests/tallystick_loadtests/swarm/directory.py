@@ -75,8 +75,8 @@ class LoadDirectory:
             ca_pem = (path / _CA).read_bytes()
         except FileNotFoundError as error:
             raise LoadNotPreparedError(
-                f"{error.filename} is missing: prepare a load with "
-                "`python -m tallystick_loadtests.swarm prepare`"
+                f"{error.filename} not found: create the load directory with `python -m "
+                "tallystick_loadtests.swarm prepare`"
             ) from error
         target = Target(tuple(content["endpoints"]), ca_pem, bytes.fromhex(content["genesis"]))
         return cls(path, target, population)
@@ -91,7 +91,7 @@ class LoadDirectory:
         path = os.environ.get(DIRECTORY_VARIABLE)
         if not path:
             raise LoadNotPreparedError(
-                f"set {DIRECTORY_VARIABLE} to a directory with a prepared load"
+                f"{DIRECTORY_VARIABLE} is not set: set it to a prepared load directory"
             )
         return cls.open(Path(path))
 

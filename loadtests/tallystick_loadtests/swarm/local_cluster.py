@@ -39,7 +39,7 @@ class OwnCluster:
         code = _command("up", directory)
         if code:
             shutil.rmtree(directory, ignore_errors=True)
-            raise SetupFailedError("the cluster for the load could not be made")
+            raise SetupFailedError("failed to create the cluster for the load test")
         return cls(directory, LoadDirectory.open(directory / LOAD))
 
     def finish(self) -> int:

@@ -145,7 +145,7 @@ def run_swarm(settings: SwarmSettings, directory: Path, screen: Screen) -> tuple
         target = target_of(session.layout)
         load = LoadDirectory.write(directory / LOAD, target, session.population)
         before = Usage.of(session.layout)
-        with screen.phase("locust, with its signing"):
+        with screen.phase("locust, including signing"):
             code = _locust(settings, load.path)
         after = Usage.of(session.layout)
         session.stop()
@@ -153,7 +153,7 @@ def run_swarm(settings: SwarmSettings, directory: Path, screen: Screen) -> tuple
         session.acknowledged.add_digests(acknowledged)
         told = load.told()
         if not code and not any(each.transfers for each in told):
-            raise InvalidRunError(f"no user was served; {load.path / 'locust.log'} says why")
+            raise InvalidRunError(f"no request succeeded; see {load.path / 'locust.log'}")
         busy = busiest(told)
         cpu_s = growth(after.cpu_s, before.cpu_s)
         cpu_s["client"] = round(sum(each.cpu_s for each in told), 2)

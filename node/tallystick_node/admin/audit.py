@@ -172,7 +172,7 @@ def audit(
     found.operators = frozenset(key for key in genesis.operators if _is_active(kernel, key))
     found.operator_quorum = kernel.status().operator_quorum
     if second is not None and second.digest() != found.state_digest:
-        raise AuditError(0, "kernel and specification end with different states")
+        raise AuditError(0, "the kernel and the specification computed different final states")
     return found
 
 
@@ -180,8 +180,8 @@ def _compare(number: int, size: int, signed: Mapping[int, bytes], root: bytes) -
     if signed[size] != root:
         raise AuditError(
             number,
-            f"the log of {size:,} envelopes has the root {root.hex()}, but nodes have signed "
-            f"{signed[size].hex()}: this is another log, or was changed",
+            f"root mismatch at {size:,} envelopes: the log has {root.hex()}, but nodes signed "
+            f"{signed[size].hex()}. This is a different log, or it was modified",
         )
 
 
@@ -189,11 +189,13 @@ def _finish(kernel: Kernel, found: Audited, signed: Mapping[int, bytes]) -> None
     """Checks the invariants and remaining checkpoints, and records the final hashes."""
     broken = kernel.verify_invariants()
     if broken:
-        raise AuditError(0, f"the state contradicts itself: {'; '.join(broken[:3])}")
+        raise AuditError(0, f"the state violates its invariants: {'; '.join(broken[:3])}")
     for size in sorted(signed):
         if size not in found.compared:
-            why = "ends before" if size > found.envelopes else "never had a block that ended there"
-            raise AuditError(0, f"nodes have signed a log of {size:,} envelopes; this one {why}")
+            why = (
+                ("is shorter") if size > found.envelopes else ("has no block boundary at that size")
+            )
+            raise AuditError(0, f"nodes signed a log of {size:,} envelopes, but this log {why}")
     status = kernel.status()
     found.tree_size, found.tree_root = status.tree_size, status.tree_root
     found.state_digest = kernel.state_digest()
@@ -215,7 +217,7 @@ class _Specification:
         """Applies a block and raises AuditError if the results differ from the kernel's."""
         own = apply_block(self._state, block, self._postings.of(block))
         if b"".join(own.leaf_hashes) != applied.leaf_hashes:
-            raise AuditError(number, "kernel and specification have different results for it")
+            raise AuditError(number, "the kernel and the specification computed different results")
         self._postings.add(block, own.results, own.effects, own.effect_counts)
 
     def digest(self) -> bytes:
@@ -275,7 +277,7 @@ class NodeBlocks:
         """Returns a previously yielded block by its 1-based number."""
         payload = self._store.payload(self._indexes[number - 1])
         if payload is None:
-            raise AuditError(number, "it has gone from the log since it was read")
+            raise AuditError(number, "the block was removed from the log during the audit")
         return payload
 
 
@@ -316,7 +318,7 @@ class FileBlocks:
         size = int.from_bytes(header[_BODY_BYTES], "little")
         body = self._file.read(min(size, MAX_BLOCK_BODY_BYTES))
         if len(header) != BLOCK_HEADER_BYTES or len(body) != size:
-            raise AuditError(number, "the file ends in the middle of it, or it is none")
+            raise AuditError(number, "the file is truncated or is not a log file")
         return header + body
 
 

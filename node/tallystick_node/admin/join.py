@@ -118,16 +118,18 @@ class JoinFile:
             Membership.from_rows(found.genesis, found.nodes)
         except (LedgerError, ValueError, LookupError, TypeError, AttributeError) as error:
             raise JoiningError(
-                "this is no invitation to join a ledger, or it was damaged on its way"
+                "invalid join file: it is not an invitation, or it was corrupted in transit"
             ) from error
         if not is_one or not is_whole:
-            raise JoiningError("the invitation was damaged on its way: have it sent again")
+            raise JoiningError(
+                "the invitation was corrupted in transit: ask for it to be sent again"
+            )
         return found
 
     def require_time(self, now_ns: int) -> None:
         """Raises JoiningError if the join file has expired."""
         if now_ns > self.until_ns:
-            raise JoiningError("the invitation has ended: ask an operator for a new one")
+            raise JoiningError("the invitation has expired: ask an operator for a new one")
 
     @property
     def record(self) -> Node:
@@ -139,19 +141,24 @@ class JoinFile:
         try:
             found = decode(self.order)
         except (LedgerError, ValueError) as error:
-            raise JoiningError("nobody has answered this invitation yet") from error
+            raise JoiningError(
+                "the invitation has no proposal yet: the new node must run `tallystick node "
+                "join` first"
+            ) from error
         if isinstance(found, Node) and found.details is not None:
             for operation, role in _ORDERS:
                 if found == Node(operation, self.raft_id, role, found.details):
                     return found
-        raise JoiningError(f"the order in it does not invite node {self.raft_id}")
+        raise JoiningError(f"the proposal in the join file does not invite node {self.raft_id}")
 
     @property
     def details(self) -> NodeDetails:
         """The joining node's keys and addresses. Raises the same errors as `record`."""
         details = self.record.details
         if details is None:
-            raise JoiningError("the order in it says nothing of the node")
+            raise JoiningError(
+                "the proposal in the join file is missing the node's keys and addresses"
+            )
         return details
 
     @property
@@ -189,12 +196,12 @@ def complete(directory: Path) -> None:
     own = transport_identity((keys / CERTIFICATE_FILE).read_bytes())
     is_same = joining.genesis.encode() == (directory / GENESIS_FILE).read_bytes()
     if not is_same or joining.details.keys.transport_identity != own:
-        raise JoiningError(f"{path} is that of another node")
+        raise JoiningError(f"{path} belongs to a different node")
     authorities = (keys / CA_CERTIFICATE_FILE).read_bytes()
     if not is_good_certificate(joining.certificate, own, authorities):
         raise JoiningError(
-            f"no operator has admitted this node yet: send {path} to one, and put the file that "
-            "comes back in its place"
+            f"this node has not been admitted yet: send {path} to an operator, and replace it "
+            "with the file that they return"
         )
     replace_file(directory / NODES_FILE, joining.nodes_with_newcomer)
     replace_file(keys / CERTIFICATE_FILE, joining.certificate)

@@ -67,8 +67,8 @@ def keep(directory: Path) -> Path:
 def advice(copy: Path) -> str:
     """Returns the message that advises an operator to store the key backup safely."""
     return (
-        f"{copy} has a copy of the keys. Take it to another disk, and keep it secret: with it, a "
-        "node can come back when its own disk is lost."
+        f"{copy} has a backup of the node's keys. Move it to another disk and keep it secret: you "
+        "need it to recover the node if its disk is lost."
     )
 
 

@@ -130,7 +130,7 @@ def _granted(content: bytes, directory: Path, authorities: bytes) -> NodeKeys | 
         joining = JoinFile.parse(content.decode(errors="replace"))
         keys = joining.details.keys
         if keys.transport_identity != own:
-            raise JoiningError("it is for other keys than those beside it")
+            raise JoiningError("the join file does not match the staged keys")
     except JoiningError as error:
         _log.warning("the file with new keys is not used", why=str(error))
         return None

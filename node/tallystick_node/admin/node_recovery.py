@@ -224,24 +224,24 @@ def finish(
 
 async def _ask_all(others: Collection[int], request: bytes, ask: Ask) -> dict[int, Standing]:
     if not others:
-        raise RecoveryRefusedError(f"no other node has this ledger: {BACK_UP}")
+        raise RecoveryRefusedError(f"the ledger has no other node to recover from: {BACK_UP}")
     answers = await asyncio.gather(*(ask(each, request) for each in others), return_exceptions=True)
     found: dict[int, Standing] = {}
     silent: list[str] = []
     for raft_id, answer in zip(others, answers, strict=True):
         if isinstance(answer, SilentError):
-            silent.append(f"node {raft_id} does not answer ({answer})")
+            silent.append(f"node {raft_id} did not respond ({answer})")
         elif isinstance(answer, BaseException):
             raise answer
         else:
             try:
                 found[raft_id] = Standing.decode(answer)
             except (struct.error, UnicodeDecodeError) as error:
-                raise RecoveryRefusedError(f"node {raft_id} makes no sense") from error
+                raise RecoveryRefusedError(f"node {raft_id} sent a malformed response") from error
     if silent:
         raise RecoveryRefusedError(
-            f"{'; '.join(silent)}, and every other node has to. If a majority of them is lost, "
-            f"{BACK_UP}"
+            f"{'; '.join(silent)}. Recovery requires a response from every other node. If a "
+            f"majority of the nodes is lost, {BACK_UP}"
         )
     if len({each.restorations for each in found.values()}) > 1:
         raise RecoveryRefusedError("the other nodes belong to different restorations of the ledger")
@@ -260,7 +260,7 @@ async def ask_by_tls(
         except aio.AioRpcError as error:
             why = error.details() or error.code().name
             if error.code() is grpc.StatusCode.FAILED_PRECONDITION:
-                raise RecoveryRefusedError(f"node {peer} refuses: {why}") from error
+                raise RecoveryRefusedError(f"node {peer} rejected the recovery: {why}") from error
             if error.code() is grpc.StatusCode.UNIMPLEMENTED:
-                why = "its release is too old"
+                why = "its release is too old to support recovery"
             raise SilentError(why) from error

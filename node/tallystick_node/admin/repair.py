@@ -115,9 +115,9 @@ async def _put_back(store: Store, lost: Sequence[int], peers: Sequence[int], ask
             continue
         if await asyncio.to_thread(store.put_back, payloads):
             return peer
-        reasons.append(f"node {peer} has other bytes there")
+        reasons.append(f"node {peer} has a different entry at that index")
     raise DamagedLogError(
-        f"entry {lost[0]} of the log is damaged, and no other node gave it: {'; '.join(reasons)}",
+        f"log entry {lost[0]} is corrupt, and no peer supplied a valid copy: {'; '.join(reasons)}",
         lost[0],
     )
 
@@ -150,5 +150,5 @@ class _Peers:
             return await call(index_key(index), metadata=metadata, timeout=ANSWER_TIMEOUT_S)
         except aio.AioRpcError as error:
             if error.code() is grpc.StatusCode.UNAVAILABLE:
-                raise NoAnswerError("does not answer") from error
+                raise NoAnswerError("unreachable") from error
             raise NoAnswerError(error.details() or error.code().name) from error

@@ -187,7 +187,7 @@ class Applier:
         entry = self._waiting.popleft()
         index, term, payload = entry.index, entry.term, entry.payload
         if index != self.applied_index + 1:
-            raise RuntimeError(f"entry {index} follows {self.applied_index}: the log has a gap")
+            raise RuntimeError(f"gap in the log: entry {index} follows entry {self.applied_index}")
         started_s = time.perf_counter()
         applied = apply_entry(self.kernel, self.store, index, payload, threads=self.threads)
         self.applied_index = index

@@ -58,14 +58,14 @@ def citations_of(log: AppliedLog, block: bytes) -> bytes:
 def _index_of(log: AppliedLog, number: int) -> int:
     index = log.index_of_sequence(number)
     if index is None:
-        raise DamagedLogError(f"record {number} is cited, but is in no block that was applied")
+        raise DamagedLogError(f"cited record {number} not found in any applied block")
     return index
 
 
 def _of_one_block(log: AppliedLog, index: int, numbers: list[int]) -> list[bytes]:
     payload = log.payload(index)
     if payload is None:
-        raise DamagedLogError(f"entry {index} was applied, but is not in the log", index)
+        raise DamagedLogError(f"applied entry {index} is missing from the log", index)
     block = AppliedBlock(payload, log.applied_rows(index))
     cuts = _CUT.iter_unpack(cut_records(payload, struct.pack(f"<{len(numbers)}Q", *numbers)))
     return [

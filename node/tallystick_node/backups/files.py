@@ -149,7 +149,10 @@ class Contents:
         try:
             content: dict[str, Any] = json.loads(data)
             if content["format"] != FORMAT:
-                raise BackupError(f"it has format {content['format']}, made by a later release")
+                raise BackupError(
+                    f"unsupported backup format {content['format']}: it was created by a later "
+                    "release"
+                )
             peaks = tuple(map(bytes.fromhex, content["tree"]["peaks"]))
             return cls(
                 tuple(Part(**part) for part in content["parts"]),
@@ -162,7 +165,7 @@ class Contents:
                 content["signers"],
             )
         except (ValueError, KeyError, TypeError) as error:
-            raise BackupError(f"{CONTENTS_FILE} is damaged: {error}") from error
+            raise BackupError(f"{CONTENTS_FILE} is corrupt: {error}") from error
 
 
 class Backup:
@@ -185,9 +188,9 @@ class Backup:
             self.genesis = Genesis.decode((directory / GENESIS_FILE).read_bytes())
             self.contents = Contents.decode((directory / CONTENTS_FILE).read_bytes())
         except FileNotFoundError as error:
-            raise BackupError(f"there is no back-up in {directory}") from error
+            raise BackupError(f"no backup found in {directory}") from error
         except LedgerError as error:
-            raise BackupError(f"{GENESIS_FILE} is damaged: {error}") from error
+            raise BackupError(f"{GENESIS_FILE} is corrupt: {error}") from error
 
     @classmethod
     def create(cls, directory: Path, genesis: Genesis) -> Self:
@@ -198,7 +201,7 @@ class Backup:
             OSError: The backup cannot be written.
         """
         if directory.exists() and any(directory.iterdir()):
-            raise BackupError(f"{directory} is not empty, and holds no back-up")
+            raise BackupError(f"{directory} is not empty and does not contain a backup")
         (directory / LOG_DIRECTORY).mkdir(mode=0o700, parents=True, exist_ok=True)
         replace_file(directory / GENESIS_FILE, genesis.encode())
         empty = Contents(rules_version=genesis.rules_version)
@@ -221,7 +224,7 @@ class Backup:
             notes = parse_all(path.read_text(encoding="utf-8")) if path.exists() else ()
             check_all(notes[:-1], self.genesis)
         except ValueError as error:
-            raise BackupError(f"{RESTORED_FILE} is damaged: {error}") from error
+            raise BackupError(f"{RESTORED_FILE} is corrupt: {error}") from error
         return notes
 
     def signed(self, genesis: Genesis | None = None) -> Endorsement | None:
@@ -240,10 +243,12 @@ class Backup:
             membership = self.contents.membership(trusted, self.contents.signers)
             found = checkpoints.check(note, trusted, membership)
         except LedgerError as error:
-            raise BackupError(f"the checkpoint in {CONTENTS_FILE} is not good: {error}") from error
+            raise BackupError(f"invalid checkpoint in {CONTENTS_FILE}: {error}") from error
         tree = self.contents.tree
         if (found.checkpoint.size, found.checkpoint.root) != (tree.size, tree.root()):
-            raise BackupError(f"{CONTENTS_FILE} is not what the nodes have signed")
+            raise BackupError(
+                f"the log tree in {CONTENTS_FILE} does not match the checkpoint that nodes signed"
+            )
         return found
 
     def private_keys(self) -> list[Path]:
@@ -263,7 +268,7 @@ class Backup:
         for part in self.contents.parts:
             found = hash_of(self.directory / part.name, part.size_bytes, on_read)
             if found.hexdigest() != part.sha256:
-                raise BackupError(f"{part.name} is damaged")
+                raise BackupError(f"{part.name} is corrupt: checksum mismatch")
 
     @contextmanager
     def log(self) -> Iterator["JoinedFiles"]:
@@ -345,7 +350,7 @@ def hash_of(
                 left -= len(chunk)
                 on_read(len(chunk))
     except OSError as error:
-        raise BackupError(f"{path} cannot be read: {error.strerror}") from error
+        raise BackupError(f"failed to read {path}: {error.strerror}") from error
     if left:
-        raise BackupError(f"{path} is {left:,} bytes shorter than it was")
+        raise BackupError(f"{path} is truncated: {left:,} bytes are missing")
     return found

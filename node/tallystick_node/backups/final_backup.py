@@ -48,7 +48,10 @@ def add_all(backup: Backup, directories: Mapping[int, Path], *, threads: int) ->
     """
     voters = Membership.from_genesis(backup.genesis).voters
     if absent := voters - directories.keys():
-        raise BackupError(f"node {min(absent)} is missing: it may have acknowledged more")
+        raise BackupError(
+            f"the directory of node {min(absent)} is missing: that node may have acknowledged "
+            "later entries"
+        )
     with _stores(directories) as stores, ExitStack() as stack:
         raft_id = most_complete(stores)
         identity = NodeIdentity.load(directories[raft_id], raft_id)
@@ -56,7 +59,10 @@ def add_all(backup: Backup, directories: Mapping[int, Path], *, threads: int) ->
         stack.callback(writer.close)
         add_log_of(stores[raft_id], identity, backup, writer, threads=threads)
         if backup.contents.members:
-            raise BackupError("nodes have joined or left, so the operators have to decide")
+            raise BackupError(
+                "the membership has changed since the genesis, so the operators must sign the "
+                "restoration"
+            )
         for raft_id, store in stores.items():
             _require_all(backup, raft_id, store)
         return {raft_id: _log_end(store) for raft_id, store in stores.items()}
@@ -85,7 +91,9 @@ def sign_for_all(
     with _stores(directories) as stores:
         for raft_id, store in stores.items():
             if _log_end(store) != ends[raft_id]:
-                raise BackupError(f"node {raft_id} has run meanwhile: stop it, and begin again")
+                raise BackupError(
+                    f"node {raft_id} has run since its log was backed up: stop it and try again"
+                )
         found = Note(text, ())
         for raft_id, directory in directories.items():
             identity = NodeIdentity.load(directory, raft_id)
@@ -103,8 +111,8 @@ def _stores(directories: Mapping[int, Path]) -> Iterator[dict[int, Store]]:
     with ExitStack() as stack:
         for raft_id, directory in directories.items():
             if is_copy(directory):
-                why = f"{directory} is a copy, or was put back"
-                raise BackupError(f"{why}: node {raft_id} may have acknowledged more")
+                why = f"{directory} was copied or restored"
+                raise BackupError(f"{why}: node {raft_id} may have acknowledged later entries")
             identity = NodeIdentity.load(directory, raft_id)
             store = Store.open(directory / DATABASE_DIRECTORY, identity)
             stack.callback(store.close)
@@ -124,4 +132,6 @@ def _require_all(backup: Backup, raft_id: int, store: Store) -> None:
         kept = iter(FileBlocks(joined))
         for block in NodeBlocks(store):
             if next(kept, None) != block:
-                raise BackupError(f"node {raft_id} has committed another log than the others")
+                raise BackupError(
+                    f"the committed log of node {raft_id} differs from the other nodes' log"
+                )

@@ -36,7 +36,7 @@ def leaf_hashes(content: bytes, row: bytes) -> Iterator[bytes]:
     """
     block = AppliedBlock(content, row)
     if len(block.applied.effect_counts) != block.header.envelope_count:
-        raise ValueError("these results are those of another block")
+        raise ValueError("the results belong to a different block")
     for position, (first, count, at) in enumerate(block.envelopes()):
         results = merkle.root_of(block.results_of(first, count), RESULT_BYTES) if row else b""
         yield Leaf(

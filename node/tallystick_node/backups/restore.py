@@ -69,13 +69,16 @@ def check_directory(directory: Path, backup: Backup, raft_id: int) -> None:
     if (directory / INCARNATION_FILE).exists() or (
         (directory / DATABASE_DIRECTORY).exists() and not is_begun
     ):
-        raise AlreadyInitialisedError(f"{directory} holds a node, which may have acknowledged more")
+        raise AlreadyInitialisedError(
+            f"{directory} already contains a node, which may have acknowledged entries that the "
+            "backup lacks"
+        )
     genesis = directory / GENESIS_FILE
     if not genesis.exists():
         replace_file(genesis, backup.genesis.encode())
     found = NodeIdentity.with_incarnation(directory, raft_id, bytes(INCARNATION_BYTES))
     if found.genesis != backup.genesis:
-        raise AlreadyInitialisedError(f"{genesis} is that of another ledger")
+        raise AlreadyInitialisedError(f"{genesis} belongs to a different ledger")
 
 
 def make_node(
@@ -190,7 +193,7 @@ def add_log_of(
     last = next((each for each in _from_end(store) if each), b"")
     end = block_header(last) if last else None
     if end is None or end.first_sequence + end.record_count < writer.next_sequence:
-        raise BackupError(f"node {identity.raft_id} has less than the back-up")
+        raise BackupError(f"the log of node {identity.raft_id} is shorter than the backup")
     blocks = NodeBlocks(store, store.last_index)
     signed = {known.size: known.root()} if known.size else {}
     audit(backup.genesis, blocks, signed=signed, threads=threads, on_block=on_block, on_applied=add)

@@ -82,7 +82,7 @@ class Writer:
             fcntl.flock(self._lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError as error:
             os.close(self._lock)
-            raise BackupError("another process writes this back-up") from error
+            raise BackupError("another process is writing to this backup") from error
         self._new = backup.contents
         self._tail: _Tail | None = None
         try:
@@ -152,7 +152,7 @@ class Writer:
         )
         if check.code:
             raise BackupError(
-                f"the block at record {before.next_sequence} is wrong: {Code(check.code).name}: "
+                f"invalid block at record {before.next_sequence}: {Code(check.code).name}: "
                 f"{check.detail}"
             )
         tree, member = before.tree.extended(leaf_hashes(block, row)), new_member(block, row)
@@ -184,10 +184,11 @@ class Writer:
         try:
             signed = checkpoints.check(note, self._backup.genesis, self.membership).checkpoint
         except LedgerError as error:
-            raise BackupError(f"the log is not signed: {error}") from error
+            raise BackupError(f"invalid checkpoint signature for the log: {error}") from error
         if (signed.size, signed.root) != (tree.size, tree.root()):
             raise BackupError(
-                f"the log of {tree.size:,} envelopes is not the one that nodes have signed"
+                f"the log of {tree.size:,} envelopes does not match the checkpoint that nodes "
+                "signed"
             )
         parts = self._backup.contents.parts
         if self._tail is not None:
@@ -215,7 +216,7 @@ class Writer:
         path = self._backup.directory / last.name
         hashed = hash_of(path, last.size_bytes)
         if hashed.hexdigest() != last.sha256:
-            raise BackupError(f"{last.name} is damaged")
+            raise BackupError(f"{last.name} is corrupt: checksum mismatch")
         file = path.open("r+b")
         file.truncate(last.size_bytes)
         file.seek(last.size_bytes)
@@ -234,7 +235,9 @@ class Writer:
         part = Part(tail.first_sequence, tail.size_bytes, tail.hashed.hexdigest())
         path = self._backup.directory / part.name
         if hash_of(path, part.size_bytes).hexdigest() != part.sha256:
-            raise BackupError(f"the disk does not give back what was written to {part.name}")
+            raise BackupError(
+                f"write verification failed: {part.name} differs from the data that was written"
+            )
         sync_directory(path.parent)
         before = parts[:-1] if tail.is_known else parts
         tail.is_known = True

@@ -83,24 +83,26 @@ _PINNED_PEERS: Final = Rule(
 )
 
 RULES: Final[dict[str, Rule]] = {
-    _LEDGER + "Submit": Rule("anybody; the signatures inside decide", Token.NONE),
-    _LEDGER + "SubmitStream": Rule("anybody; the signatures inside decide", Token.NONE),
-    _LEDGER + "GetRows": Rule("any active key; what is for it"),
+    _LEDGER + "Submit": Rule("anybody; authorized by the signatures in the request", Token.NONE),
+    _LEDGER + "SubmitStream": Rule(
+        "anybody; authorized by the signatures in the request", Token.NONE
+    ),
+    _LEDGER + "GetRows": Rule("any active key; only rows visible to that key"),
     _LEDGER + "GetAccounts": Rule("the account's owner; AUDIT"),
     _LEDGER + "GetHolds": Rule("the owner of either account; AUDIT"),
     _LEDGER + "GetChannels": Rule("the owner of either account; AUDIT"),
     _LEDGER + "GetLimits": Rule("keys of the principal; AUDIT; for zones any active key"),
-    _LEDGER + "GetKeys": Rule("the principal asked about; AUDIT"),
-    _LEDGER + "GetNetting": Rule("the unit's issuer; members, of what is theirs; AUDIT"),
-    _LEDGER + "GetMandates": Rule("the principal asked about; AUDIT"),
-    _LEDGER + "GetClaims": Rule("the principal asked about; AUDIT"),
+    _LEDGER + "GetKeys": Rule("the requested principal; AUDIT"),
+    _LEDGER + "GetNetting": Rule("the unit's issuer; members, for their own data; AUDIT"),
+    _LEDGER + "GetMandates": Rule("the requested principal; AUDIT"),
+    _LEDGER + "GetClaims": Rule("the requested principal; AUDIT"),
     _LEDGER + "GetCards": Rule("any active key; drafts: their owner, AUDIT"),
     _LEDGER + "ListCards": Rule("any active key; drafts: their owner, AUDIT"),
     _LEDGER + "ListPrices": Rule("any active key; drafts: their owner, AUDIT"),
     _LEDGER + "GetNames": Rule("any active key"),
     _LEDGER + "ListNames": Rule("any active key"),
-    _LEDGER + "GetDisputes": Rule("the principal asked about; AUDIT"),
-    _LEDGER + "GetGrants": Rule("the principal asked about; AUDIT"),
+    _LEDGER + "GetDisputes": Rule("the requested principal; AUDIT"),
+    _LEDGER + "GetGrants": Rule("the requested principal; AUDIT"),
     _LEDGER + "GetEnvelope": Rule("the signer's principal; AUDIT"),
     _LEDGER + "ListRecords": Rule("the account's owner; AUDIT"),
     _LEDGER + "Watch": Rule("the account's owner; AUDIT"),
@@ -111,15 +113,18 @@ RULES: Final[dict[str, Rule]] = {
     _LEDGER + "ListReads": Rule("OPERATE; AUDIT"),
     _LEDGER + "ListOperatorActs": Rule("OPERATE; AUDIT"),
     _LEDGER + "GetOrders": Rule("OPERATE; AUDIT"),
-    _LEDGER + "OfferCertificates": Rule("anybody; orders and authorities decide", Token.NONE),
-    _LEDGER + "NameLost": Rule("anybody; the signatures inside decide", Token.NONE),
+    _LEDGER + "OfferCertificates": Rule(
+        "anybody; validated against approved proposals and CAs", Token.NONE
+    ),
+    _LEDGER + "NameLost": Rule("anybody; authorized by the signatures in the request", Token.NONE),
     _LEDGER + "GetBlocks": Rule("AUDIT", Token.REQUIRED),
     _PEER + "Bulk": _PINNED_PEERS,
     _PEER + "Control": _PINNED_PEERS,
     _PEER + "Entry": _PINNED_PEERS,
     _PEER + "Vitals": _PINNED_PEERS,
     _PEER + "Recover": Rule(
-        "nodes of the genesis that have lost their disks; operators' signatures decide", Token.NONE
+        "nodes of the genesis that have lost their disks; authorized by operators' signatures",
+        Token.NONE,
     ),
     _HEALTH + "Check": _ANYBODY,
     _HEALTH + "List": _ANYBODY,
@@ -206,7 +211,7 @@ class Sight:
         """
         readers = READERS.get(table)
         if readers is None:
-            raise DeniedError(f"table {int(table)} of the state is not for reading")
+            raise DeniedError(f"state table {int(table)} is not readable")
         if self.reader.is_auditor:
             return None
         if readers.by_any_key or self.reader.scope in _OF_ACCOUNTS:
@@ -229,13 +234,13 @@ def reader_of(key: PublicKey, row: bytes | None, now_ns: int) -> Reader:
     """
     if row is None:
         raise UnauthenticatedError(
-            f"the key {key.hex()} is not registered, as far as this node has applied"
+            f"the key {key.hex()} is not registered in this node's applied state"
         )
     found = KeyRow.decode(row)
     if found.status is not KeyStatus.ACTIVE:
         raise UnauthenticatedError(f"the key {key.hex()} is revoked")
     if found.until_ns and found.until_ns <= now_ns:
-        raise UnauthenticatedError(f"the time of the key {key.hex()} is over")
+        raise UnauthenticatedError(f"the key {key.hex()} has expired")
     return Reader(found.principal, found.scope)
 
 
@@ -243,8 +248,8 @@ def require_account_reader(reader: Reader) -> None:
     """Raises DeniedError unless the reader's scope allows reading accounts."""
     if reader.scope not in _OF_ACCOUNTS:
         raise DeniedError(
-            f"a key of scope {_name(reader.scope)} reads no accounts: OWNER, SPEND, METER and READ "
-            "keys read their principal's, an AUDIT key reads all"
+            f"a key of scope {_name(reader.scope)} cannot read accounts: use an OWNER, SPEND, "
+            "METER or READ key of the account's principal, or an AUDIT key"
         )
 
 
@@ -253,8 +258,8 @@ def require_principal_reader(reader: Reader, principal: bytes) -> None:
     require_account_reader(reader)
     if not may_read_limits(reader, principal):
         raise DeniedError(
-            "what a principal has, owes and is owed is for its own keys, and for AUDIT keys; "
-            f"this key belongs to {reader.principal.hex()}"
+            "only a principal's own keys and AUDIT keys can read its data; this key belongs to "
+            f"principal {reader.principal.hex()}"
         )
 
 
@@ -264,11 +269,11 @@ def require_envelope_reader(reader: Reader, principal: bytes | None) -> None:
     If `principal` is None, only the key's scope is checked.
     """
     if reader.scope not in _OF_ENVELOPES:
-        raise DeniedError(f"a key of scope {_name(reader.scope)} reads no envelopes")
+        raise DeniedError(f"a key of scope {_name(reader.scope)} cannot read envelopes")
     if principal is not None and not may_read_envelope(reader, principal):
         raise DeniedError(
-            "envelopes are for keys of the principal that signed them, and for AUDIT keys; "
-            f"this key belongs to {reader.principal.hex()}"
+            "only the signing principal's keys and AUDIT keys can read an envelope; this key "
+            f"belongs to principal {reader.principal.hex()}"
         )
 
 
@@ -276,7 +281,8 @@ def require_overseer(reader: Reader) -> None:
     """Raises DeniedError unless the key has the OPERATE or AUDIT scope."""
     if reader.scope not in (Scope.OPERATE, Scope.AUDIT):
         raise DeniedError(
-            f"a key of scope {_name(reader.scope)} does not see this: OPERATE and AUDIT keys do"
+            f"a key of scope {_name(reader.scope)} cannot make this call: use an OPERATE or AUDIT "
+            "key"
         )
 
 
@@ -284,7 +290,7 @@ def require_auditor(reader: Reader) -> None:
     """Raises DeniedError unless the key has the AUDIT scope."""
     if not reader.is_auditor:
         raise DeniedError(
-            f"a key of scope {_name(reader.scope)} does not read the whole log: AUDIT keys do"
+            f"a key of scope {_name(reader.scope)} cannot read the whole log: use an AUDIT key"
         )
 
 

@@ -84,7 +84,7 @@ class Caller:
             ]
             if len(tokens) != 1:
                 count = "no read token" if not tokens else "more than one read token"
-                raise UnauthenticatedError(f"there is {count}: {_HINT}")
+                raise UnauthenticatedError(f"the call has {count}: {_HINT}")
             self._key = self.authenticator.verify(tokens[0], self.method, self.request)
         return self._key
 
@@ -143,12 +143,12 @@ class Authenticator:
             parsed = ReadToken.parse(token if isinstance(token, bytes) else b"")
             parsed.check_time(self.clock_ns())
         except TokenError as error:
-            raise UnauthenticatedError(f"the read token is not good: {error}") from error
+            raise UnauthenticatedError(f"invalid read token: {error}") from error
         signed = signed_bytes(self.ledger_id, parsed.key, method, request, parsed.expires_at_ns)
         if not signature_holds(parsed.key, signed, parsed.signature):
             raise UnauthenticatedError(
-                "the read token is not good: its signature is not one of its key over this method, "
-                "these request bytes and this ledger"
+                "invalid read token: the signature does not match its key, this method, these "
+                "request bytes and this ledger"
             )
         return parsed.key
 
@@ -249,7 +249,7 @@ async def _decode(request_type: type[RequestT], raw: bytes, context: RawContext)
         await abort(
             context,
             grpc.StatusCode.INVALID_ARGUMENT,
-            f"a read's request has at most {MAX_READ_REQUEST_BYTES} bytes",
+            f"request too large: a read request can have at most {MAX_READ_REQUEST_BYTES} bytes",
         )
     try:
         return request_type.FromString(raw)
@@ -257,7 +257,7 @@ async def _decode(request_type: type[RequestT], raw: bytes, context: RawContext)
         await abort(
             context,
             grpc.StatusCode.INVALID_ARGUMENT,
-            f"the request is no {request_type.DESCRIPTOR.name}",
+            f"the request is not a valid {request_type.DESCRIPTOR.name}",
         )
 
 
@@ -269,4 +269,4 @@ async def abort(
 ) -> NoReturn:
     """Aborts the RPC with a status code. Typed as never returning."""
     await context.abort(code, message, metadata)
-    raise RuntimeError("abort returned")
+    raise RuntimeError("context.abort() returned instead of raising")

@@ -43,12 +43,15 @@ class CertificatesService(ReadService):
         is_large = any(len(each) > MAX_CERTIFICATE_BYTES for each in offered)
         if is_large or len(offered) > MAX_OFFERED_CERTIFICATES:
             why = (
-                f"at most {MAX_OFFERED_CERTIFICATES} certificates of {MAX_CERTIFICATE_BYTES} bytes"
+                f"expected at most {MAX_OFFERED_CERTIFICATES} certificates of at most "
+                f"{MAX_CERTIFICATE_BYTES} bytes each"
             )
             await abort(context, grpc.StatusCode.INVALID_ARGUMENT, why)
         try:
             named, host = self.named(), host_of(context.peer())
             taken = await self.proofs.run(host, lambda: self.offers.take(offered, named))
         except OSError as error:
-            await abort(context, grpc.StatusCode.UNAVAILABLE, f"cannot be written: {error}")
+            await abort(
+                context, grpc.StatusCode.UNAVAILABLE, f"failed to save the certificates: {error}"
+            )
         return pb.OfferCertificatesResponse(taken=taken)

@@ -54,7 +54,11 @@ class HistoryService(ReadService):
         listing = await _listing(request, not request.oldest_first, context)
         limit = request.page_size or DEFAULT_PAGE_RECORDS
         if limit > MAX_PAGE_RECORDS:
-            await abort(context, _INVALID, f"at most {MAX_PAGE_RECORDS} records a page")
+            await abort(
+                context,
+                _INVALID,
+                f"invalid page size: expected at most {MAX_PAGE_RECORDS} records per page",
+            )
         position: int | None = None
         if request.page_token:
             try:
@@ -89,7 +93,7 @@ class HistoryService(ReadService):
             await abort(
                 context,
                 grpc.StatusCode.RESOURCE_EXHAUSTED,
-                "as many watches are open as this principal may have on this node: try another one",
+                "too many open watches for this principal on this node: try another node",
             )
         try:
             position = request.from_sequence or self.reads.next_sequence
@@ -141,21 +145,21 @@ async def _listing(
     outcome = wanted.outcome
     refusal = None
     if len(request.account) != ID_BYTES:
-        refusal = "an account's id has 16 bytes"
+        refusal = "invalid account id: expected 16 bytes"
     elif len(wanted.counterparty) not in (0, ID_BYTES):
-        refusal = "a counterparty's id has 16 bytes"
+        refusal = "invalid counterparty id: expected 16 bytes"
     elif len(wanted.kinds) > _MAX_KINDS:
-        refusal = f"at most {_MAX_KINDS} kinds"
+        refusal = f"too many kinds in the filter: expected at most {_MAX_KINDS}"
     elif max(wanted.kinds, default=0) > MAX_U16 or wanted.code > MAX_U16:
-        refusal = "kinds and codes have 16 bits"
+        refusal = "invalid filter: kinds and codes must fit in 16 bits"
     elif outcome not in (
         pb.HistoryFilter.OUTCOME_UNSPECIFIED,
         pb.HistoryFilter.EXECUTED,
         pb.HistoryFilter.REFUSED,
     ):
-        refusal = "the outcome is none"
+        refusal = "invalid outcome in the filter"
     elif wanted.code and outcome == pb.HistoryFilter.EXECUTED:
-        refusal = "an executed record has no code"
+        refusal = "invalid filter: an error code cannot be combined with the outcome EXECUTED"
     if refusal is not None:
         await abort(context, _INVALID, refusal)
     return Listing(

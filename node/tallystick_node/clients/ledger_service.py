@@ -112,7 +112,7 @@ class LedgerService(ReadService):
             await abort(
                 context,
                 grpc.StatusCode.PERMISSION_DENIED,
-                "this connection delivered too many bad signatures; it is not served",
+                "this connection is blocked because it sent too many invalid signatures",
             )
 
     @staticmethod
@@ -151,13 +151,17 @@ class LedgerService(ReadService):
         """Returns an envelope by id or sequence number, or whether it may still execute."""
         by = request.WhichOneof("by")
         if by is None:
-            await abort(context, grpc.StatusCode.INVALID_ARGUMENT, "say which envelope")
+            await abort(
+                context,
+                grpc.StatusCode.INVALID_ARGUMENT,
+                "missing envelope selector: set either key or sequence",
+            )
         key = request.key
         is_anybodys = by == "key" and not key.principal
         if by == "key" and (
             len(key.envelope_id) != ID_BYTES or len(key.principal) not in (0, ID_BYTES)
         ):
-            await abort(context, grpc.StatusCode.INVALID_ARGUMENT, "ids have 16 bytes")
+            await abort(context, grpc.StatusCode.INVALID_ARGUMENT, "invalid id: expected 16 bytes")
         await wait_for_state(self.reads, request.options, context)
         reader = caller.reader()
         access.require_envelope_reader(reader, key.principal or None)
@@ -173,7 +177,7 @@ class LedgerService(ReadService):
             presence = pb.GetEnvelopeResponse.NOT_YOURS
             return pb.GetEnvelopeResponse(presence=presence, next_sequence=before)
         if not self.reads.is_whole and (by == "key" or request.sequence < before):
-            message = "this node lacks old log and cannot know; ask another node"
+            message = "this node lacks the old log needed for the lookup: try another node"
             await abort(context, grpc.StatusCode.UNAVAILABLE, message)
         presence = pb.GetEnvelopeResponse.NOT_YET
         if by == "key" and not request.options.stale:

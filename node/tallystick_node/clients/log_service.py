@@ -41,7 +41,11 @@ class LogService(ReadService):
         access.require_auditor(reader)
         first, end = request.first_sequence, self.reads.next_sequence
         if not first:
-            await abort(context, grpc.StatusCode.INVALID_ARGUMENT, "records count from 1")
+            await abort(
+                context,
+                grpc.StatusCode.INVALID_ARGUMENT,
+                "invalid first_sequence: sequence numbers start at 1",
+            )
         if first >= end:
             return pb.GetBlocksResponse(next_sequence=end)
         try:
@@ -49,7 +53,9 @@ class LogService(ReadService):
         except DamagedLogError as error:
             # Do not crash, as with a peer's request: the quorum may depend on this node.
             _log.exception("the log is damaged; run `tallystick node repair`", index=error.index)
-            await abort(context, grpc.StatusCode.DATA_LOSS, "this part of the log is damaged here")
+            await abort(
+                context, grpc.StatusCode.DATA_LOSS, "this part of the log is corrupt on this node"
+            )
 
     def _page(self, first: int, end: int) -> pb.GetBlocksResponse:
         answer, size_bytes = pb.GetBlocksResponse(next_sequence=end), 0

@@ -64,20 +64,23 @@ class LostNodes:
         """
         lost = frozenset(raft_ids)
         if not lost or not lost <= self.membership.others(self.raft_id).keys():
-            return "the lost ones have to be other nodes of this ledger"
+            return "the lost nodes must be members of this ledger, other than this node"
         if not self.membership.can_lose(lost):
-            return "without these nodes there is no majority"
+            return "the remaining nodes would not form a majority"
         if version > MAX_U16 or any(len(each) != _APPROVAL_BYTES for each in approvals):
-            return "the version or an approval has a wrong size"
+            return "the rules version is out of range, or an approval has an invalid length"
         message = lost_bytes(self.ledger_id, version, lost)
         found = {each[:KEY_BYTES]: each[KEY_BYTES:] for each in approvals}
         signers, quorum = {_operator(kernel, key) for key in found}, kernel.status().operator_quorum
         if len(signers) < quorum:
-            return f"it takes {quorum} operators"
+            return f"not enough approvals: {quorum} operators must sign"
         if None in signers or not all(
             signature_holds(key, message, signature) for key, signature in found.items()
         ):
-            return "an approval is not by an operator in office, or not over these nodes"
+            return (
+                "invalid approval: it is not from an active operator, or was not signed for "
+                "these nodes"
+            )
         # A union, so that replaying an older declaration revokes nothing.
         self._named[version] = self.of(version) | lost
         return ""

@@ -77,7 +77,11 @@ class MarketService(ReadService):
         await _check_optional_id(request.model, context)
         limit = request.page_size or MAX_READ_LINES
         if limit > MAX_READ_LINES:
-            await abort(context, _INVALID, f"at most {MAX_READ_LINES} lines a page")
+            await abort(
+                context,
+                _INVALID,
+                f"invalid page size: expected at most {MAX_READ_LINES} lines per page",
+            )
 
         def read(sight: Sight) -> bytes:
             if not any(sight.rows(Table.CARD, request.card)):
@@ -105,9 +109,11 @@ class MarketService(ReadService):
         """Returns a page of registered names of one kind that start with a prefix."""
         prefix, after = request.prefix.encode(), request.page_token
         if request.kind > _MAX_KIND or len(prefix) > _MAX_TEXT_BYTES:
-            await abort(context, _INVALID, "there is no such kind, or no such long text")
+            await abort(
+                context, _INVALID, "the name kind is out of range, or the prefix is too long"
+            )
         if after and not (after.startswith(prefix) and after[-ID_BYTES - 1 : -ID_BYTES] == b"\0"):
-            await abort(context, _INVALID, "the page token is none of this list")
+            await abort(context, _INVALID, "invalid page token for this listing")
         limit = await _page_size(request.page_size, context)
         await wait_for_state(self.reads, request.options, context)
         party = caller.reader().principal
@@ -120,10 +126,14 @@ class MarketService(ReadService):
 
 async def _check_optional_id(value: bytes, context: RawContext) -> None:
     if len(value) not in (0, ID_BYTES):
-        await abort(context, _INVALID, "ids have 16 bytes")
+        await abort(context, _INVALID, "invalid id: expected 16 bytes")
 
 
 async def _page_size(asked: int, context: RawContext) -> int:
     if asked > MAX_PAGE_RECORDS:
-        await abort(context, _INVALID, f"at most {MAX_PAGE_RECORDS} rows a page")
+        await abort(
+            context,
+            _INVALID,
+            f"invalid page size: expected at most {MAX_PAGE_RECORDS} rows per page",
+        )
     return asked or DEFAULT_PAGE_RECORDS

@@ -58,9 +58,17 @@ class OperatorService(ReadService):
     ) -> pb.ListReadsResponse:
         """Returns a page of this node's audit log."""
         if len(request.about) not in (0, ID_BYTES) or len(request.key) not in (0, KEY_BYTES):
-            await abort(context, _INVALID, "an id has 16 bytes, a public key has 32")
+            await abort(
+                context,
+                _INVALID,
+                "invalid filter: expected an id of 16 bytes and a public key of 32 bytes",
+            )
         if request.page_size > MAX_PAGE_READS:
-            await abort(context, _INVALID, f"at most {MAX_PAGE_READS} reads a page")
+            await abort(
+                context,
+                _INVALID,
+                f"invalid page size: expected at most {MAX_PAGE_READS} reads per page",
+            )
         access.require_overseer(caller.reader())
         page = await self.trail.page(
             Wanted(
@@ -95,7 +103,11 @@ class OperatorService(ReadService):
     ) -> pb.ListOperatorActsResponse:
         """Returns a page of the envelopes that operators have signed."""
         if request.page_size > MAX_PAGE_ACTS:
-            await abort(context, _INVALID, f"at most {MAX_PAGE_ACTS} envelopes a page")
+            await abort(
+                context,
+                _INVALID,
+                f"invalid page size: expected at most {MAX_PAGE_ACTS} envelopes per page",
+            )
         await wait_for_state(self.reads, request.options, context)
         reader = caller.reader()
         access.require_overseer(reader)
@@ -155,7 +167,11 @@ class OperatorService(ReadService):
         del caller
         version, raft_ids = request.rules_version, sorted(set(request.raft_ids))
         if len(request.approvals) > MAX_OPERATORS:
-            await abort(context, _INVALID, f"a ledger has at most {MAX_OPERATORS} operators")
+            await abort(
+                context,
+                _INVALID,
+                f"too many approvals: a ledger has at most {MAX_OPERATORS} operators",
+            )
         why_not = await self.lookups.run(
             _NOBODY, lambda: self.lost_nodes.name(self.kernel, version, raft_ids, request.approvals)
         )

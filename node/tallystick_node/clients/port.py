@@ -121,7 +121,7 @@ class CallLimits(aio.ServerInterceptor):
                 async for response in outcome:
                     await write(context, response)
             except (WireError, DecodeError) as error:
-                await context.abort(grpc.StatusCode.INVALID_ARGUMENT, f"no request: {error}")
+                await context.abort(grpc.StatusCode.INVALID_ARGUMENT, f"malformed request: {error}")
             finally:
                 self._connections.leave(connection)
 
@@ -147,14 +147,14 @@ class CallLimits(aio.ServerInterceptor):
             await abort(
                 context,
                 grpc.StatusCode.RESOURCE_EXHAUSTED,
-                "this connection has too many calls open",
+                "too many concurrent calls on this connection",
                 ((PUSHBACK_KEY, str(RETRY_AFTER_MS)),),
             )
         self._turned_away += 1
         try:
             return refuse_whole(decode(await _read(context)), Code.OVERLOADED)
         except WireError as error:
-            await abort(context, grpc.StatusCode.INVALID_ARGUMENT, f"no request: {error}")
+            await abort(context, grpc.StatusCode.INVALID_ARGUMENT, f"malformed request: {error}")
         finally:
             self._turned_away -= 1
 
@@ -163,7 +163,7 @@ class CallLimits(aio.ServerInterceptor):
             await asyncio.sleep(BARRED_DELAY_S)
             await context.abort(
                 grpc.StatusCode.PERMISSION_DENIED,
-                "this connection delivered too many bad signatures; it is not served",
+                "this connection is blocked because it sent too many invalid signatures",
             )
 
 
@@ -174,10 +174,11 @@ async def _read(context: Context) -> bytes:
             request: object = await context.read()
     except TimeoutError:
         await context.abort(
-            grpc.StatusCode.DEADLINE_EXCEEDED, f"no request within {REQUEST_TIMEOUT_S:.0f} s"
+            grpc.StatusCode.DEADLINE_EXCEEDED,
+            f"timed out after {REQUEST_TIMEOUT_S:.0f} s waiting for the request",
         )
     if not isinstance(request, bytes):  # the end of the stream
-        await context.abort(grpc.StatusCode.INVALID_ARGUMENT, "the call has no request")
+        await context.abort(grpc.StatusCode.INVALID_ARGUMENT, "missing request message")
     return request
 
 
@@ -194,7 +195,7 @@ async def write(context: Context, response: object) -> None:
     if time.monotonic() - started_s > ANSWER_WRITE_TIMEOUT_S:
         await context.abort(
             grpc.StatusCode.DEADLINE_EXCEEDED,
-            f"an answer was not taken within {ANSWER_WRITE_TIMEOUT_S:.0f} s",
+            f"the client did not read a response within {ANSWER_WRITE_TIMEOUT_S:.0f} s",
         )
 
 

@@ -49,7 +49,7 @@ class ProofService(ReadService):
         del caller
         host = host_of(context.peer())
         if request.size and request.old_size > request.size:
-            await abort(context, _INVALID, "the old size is larger than the new one")
+            await abort(context, _INVALID, "old_size must not be larger than size")
         note = await _proved(self.proofs.checkpoint(request.size, host), context)
         consistency = b""
         if request.old_size:
@@ -58,7 +58,11 @@ class ProofService(ReadService):
                 proof = self.proofs.consistency(request.old_size, size, host)
                 consistency = await _proved(proof, context)
             elif not self.restorations:  # after a restoration, the log may once have been longer
-                await abort(context, grpc.StatusCode.UNAVAILABLE, f"the log has {size} envelopes")
+                await abort(
+                    context,
+                    grpc.StatusCode.UNAVAILABLE,
+                    f"old_size is beyond the end of the log, which has {size} envelopes",
+                )
         note = await self.steps.for_everybody(note)
         return pb.GetCheckpointResponse(
             note=note.encode().encode(), consistency=consistency, restorations=self.restorations
@@ -70,7 +74,7 @@ class ProofService(ReadService):
         """Returns a signed receipt for a record, or nothing if the caller cannot see it."""
         account, sequence = request.account, request.sequence
         if len(account) != ID_BYTES:
-            await abort(context, _INVALID, "an account's id has 16 bytes")
+            await abort(context, _INVALID, "invalid account id: expected 16 bytes")
         await wait_for_state(self.reads, request.options, context)
         reader = caller.reader()
         if not Sight(self.kernel, reader).has_account(account):
@@ -100,4 +104,8 @@ async def _proved(work: Awaitable[_Proof], context: RawContext) -> _Proof:
         await abort(context, _INVALID, str(error))
     except DamagedLogError as error:
         _log.error("what the log has cannot be proved", why=str(error))
-        await abort(context, grpc.StatusCode.INTERNAL, "this node cannot prove what its log has")
+        await abort(
+            context,
+            grpc.StatusCode.INTERNAL,
+            "failed to build the proof: this node's log is corrupt",
+        )

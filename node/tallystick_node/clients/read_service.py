@@ -98,9 +98,17 @@ async def wait_for_state(reads: Reads, options: pb.ReadOptions, context: RawCont
 async def check_ids(ids: bytes, limit: int, context: RawContext) -> None:
     """Aborts with INVALID_ARGUMENT unless `ids` holds 1 to `limit` whole ids."""
     if len(ids) % ID_BYTES or not ids:
-        await abort(context, grpc.StatusCode.INVALID_ARGUMENT, "ids are 16 bytes each")
+        await abort(
+            context,
+            grpc.StatusCode.INVALID_ARGUMENT,
+            "invalid ids: expected one or more ids of 16 bytes each",
+        )
     if len(ids) > limit * ID_BYTES:
-        await abort(context, grpc.StatusCode.INVALID_ARGUMENT, f"at most {limit} ids a call")
+        await abort(
+            context,
+            grpc.StatusCode.INVALID_ARGUMENT,
+            f"too many ids: expected at most {limit} per call",
+        )
 
 
 def envelope_message(found: FoundEnvelope, next_sequence: int) -> pb.GetEnvelopeResponse:

@@ -62,7 +62,7 @@ async def _requests(context: RawContext) -> AsyncIterator[ServerReflectionReques
             await abort(
                 context,
                 grpc.StatusCode.DEADLINE_EXCEEDED,
-                f"no request within {REQUEST_TIMEOUT_S:.0f} s",
+                f"timed out after {REQUEST_TIMEOUT_S:.0f} s waiting for a request",
             )
         if not isinstance(request, bytes):  # the end of the stream
             return
@@ -70,6 +70,6 @@ async def _requests(context: RawContext) -> AsyncIterator[ServerReflectionReques
             await abort(
                 context,
                 grpc.StatusCode.INVALID_ARGUMENT,
-                f"at most {MAX_REQUEST_BYTES} bytes a request",
+                f"request too large: expected at most {MAX_REQUEST_BYTES} bytes",
             )
         yield ServerReflectionRequest.FromString(request)

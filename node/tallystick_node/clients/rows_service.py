@@ -69,11 +69,23 @@ class RowService(ReadService):
         row = ROW_TYPES.get(Table(request.table)) if request.table in set(Table) else None
         size = 0 if row is None else row.key_size()
         if row is None or not size:
-            await abort(context, _INVALID, f"table {request.table} has no rows with keys")
+            await abort(
+                context,
+                _INVALID,
+                f"invalid table: {request.table}. Expected a state table with keyed rows",
+            )
         if len(request.keys) % size or len(request.after) not in (0, size):
-            await abort(context, _INVALID, f"a key of table {request.table} has {size} bytes")
+            await abort(
+                context,
+                _INVALID,
+                f"invalid key length: keys of table {request.table} have {size} bytes",
+            )
         if max(len(request.keys) // size, request.limit) > MAX_PAGE_RECORDS:
-            await abort(context, _INVALID, f"at most {MAX_PAGE_RECORDS} rows a call")
+            await abort(
+                context,
+                _INVALID,
+                f"too many rows requested: expected at most {MAX_PAGE_RECORDS} per call",
+            )
 
         def read(sight: Sight) -> tuple[bytes, bytes]:
             if request.keys:
@@ -107,7 +119,7 @@ class RowService(ReadService):
     ) -> pb.GetKeysResponse:
         """Returns all keys that a principal ever had, oldest first. The genesis caps them."""
         if len(request.principal) != ID_BYTES:
-            await abort(context, _INVALID, "say whose: 16 bytes")
+            await abort(context, _INVALID, "missing or invalid principal id: expected 16 bytes")
 
         def read(sight: Sight) -> bytes:
             return all_of(sight, Table.KEY, request.principal)
@@ -121,9 +133,9 @@ class RowService(ReadService):
     ) -> pb.GetLimitsResponse:
         """Returns a principal's limits and key recovery settings, and time zones."""
         if len(request.principal) not in (0, ID_BYTES):
-            await abort(context, _INVALID, "a principal has 16 bytes")
+            await abort(context, _INVALID, "invalid principal id: expected 16 bytes")
         if len(request.zones) % ID_BYTES or len(request.zones) > MAX_READ_ZONES * ID_BYTES:
-            why = f"zones are 16 bytes each, at most {MAX_READ_ZONES} a call"
+            why = f"invalid zones: expected at most {MAX_READ_ZONES} ids of 16 bytes each"
             await abort(context, _INVALID, why)
 
         def read(sight: Sight) -> tuple[bytes, bytes, bytes]:
@@ -149,7 +161,7 @@ class RowService(ReadService):
     ) -> pb.GetNettingResponse:
         """Returns the netting state of a deferred unit that the caller may see."""
         if (len(request.unit), len(request.account) or ID_BYTES) != (ID_BYTES, ID_BYTES):
-            await abort(context, _INVALID, "ids have 16 bytes")
+            await abort(context, _INVALID, "invalid id: expected 16 bytes")
 
         def read(sight: Sight) -> list[bytes] | None:
             access.require_account_reader(sight.reader)
@@ -205,11 +217,13 @@ class RowService(ReadService):
         if isinstance(after, int):
             after = after.to_bytes(DisputeRow.key_size(), "little")
         elif len(after) not in (0, ID_BYTES):
-            await abort(context, _INVALID, "ids have 16 bytes")
+            await abort(context, _INVALID, "invalid id: expected 16 bytes")
         if len(request.principal) != ID_BYTES:
-            await abort(context, _INVALID, "say whose: 16 bytes")
+            await abort(context, _INVALID, "missing or invalid principal id: expected 16 bytes")
         if request.limit > most:
-            await abort(context, _INVALID, f"at most {most} rows a call")
+            await abort(
+                context, _INVALID, f"too many rows requested: expected at most {most} per call"
+            )
         limit = request.limit or most
 
         def page(sight: Sight) -> bytes:

@@ -123,7 +123,9 @@ class Chain:
         dropped_bytes = 0
         for index, term, payload in entries:
             if not self.floor < index <= self.last + 1:
-                raise ValueError(f"entry {index} does not follow the log's end, {self.last}")
+                raise ValueError(
+                    f"entry {index} does not continue the log, which ends at index {self.last}"
+                )
             for replaced in range(index, self.last + 1):
                 dropped_bytes += self._links.pop(replaced).size_bytes
                 if self.next_change and replaced in self._changes:

@@ -288,8 +288,8 @@ class LeaderEligibility:
             return False
         ahead_s = (id_time_ns - self._clock_ns()) / _NS_PER_S
         detail = (
-            f"clients' ids are {ahead_s:.1f} s ahead of this node's clock, and not of the other "
-            "nodes' clocks: it leaves leading to them"
+            f"client ids are {ahead_s:.1f} s ahead of this node's clock, but not of its peers' "
+            "clocks: this node is giving up leadership"
         )
         self._complain(AlarmKind.WRONG_CLOCK, detail)
         self._act(self._hand_over)
@@ -356,9 +356,9 @@ class LeaderEligibility:
             self._doubt.heard(peer, vitals.term, (vitals.last_term, vitals.last_index))
         if vitals.last_index < acknowledged and vitals.term <= self._candidate.term:
             detail = (
-                f"node {peer} has acknowledged the log up to {acknowledged} and has it up to "
-                f"{vitals.last_index} only: it was restored from an older copy, or its disk loses "
-                "what was synced"
+                f"node {peer} acknowledged the log up to index {acknowledged} but has it only up "
+                f"to {vitals.last_index}: it was restored from an older copy, or its disk loses "
+                "synced writes"
             )
             if self._complain(AlarmKind.OLDER_COPY, detail, peer):
                 # This leader never resends acknowledged entries, but the next one will.
@@ -373,13 +373,12 @@ class LeaderEligibility:
         if not doubt.has_caught_up(log_end):
             silent = ", ".join(f"node {peer}" for peer in doubt.silent)
             detail = (
-                "this node's directory is a copy or a new one. It may have forgotten what it "
-                "acknowledged, so it "
-                + (
-                    f"neither follows nor votes before {silent} can be asked"
-                    if silent
-                    else "does not vote before it has caught up"
-                )
+                "this node's directory is new or a copy, and may lack entries that the "
+                "node acknowledged, so it "
+            ) + (
+                f"neither follows nor votes until it can reach {silent}"
+                if silent
+                else "does not vote until it has caught up"
             )
             self._complain(AlarmKind.OLDER_COPY, detail)
         elif doubt.is_over(self._candidate.applied_end) and note_original(self._directory):
@@ -392,9 +391,9 @@ class LeaderEligibility:
         is_alone = self.now().monotonic_ns - heard_ns > ALONE_NS and not self._candidate.leader_id
         if self._peers and is_alone:
             detail = (
-                "no other node answers: start the others, or open the way to them. If all that "
-                "this node knows were replaced while it was away, stop it, and have `tallystick "
-                "node meet` tell it who the nodes are"
+                "no other node is responding: start the other nodes, or check the network. If "
+                "all nodes that this one knows were replaced while it was offline, stop it and "
+                "run `tallystick node meet` to update its membership"
             )
             self._complain(AlarmKind.ALONE, detail)
 
@@ -410,8 +409,8 @@ class LeaderEligibility:
             self._complain(AlarmKind.WRONG_CLOCK, _clock_is_off(off_ns))
         if is_slow:
             detail = (
-                f"a sync of the log takes {own.sync_ns // 1_000_000} ms here, and much less on the "
-                "other nodes: this node leaves leading to them"
+                f"a log fsync takes {own.sync_ns // 1000000} ms on this node, much longer than on "
+                "its peers: this node avoids leadership"
             )
             self._complain(AlarmKind.SLOW_DISK, detail)
         is_leader = self._candidate.role is Role.LEADER
@@ -456,25 +455,26 @@ class LeaderEligibility:
 def _clock_is_off(off_ns: int) -> str:
     side = "ahead of" if off_ns > 0 else "behind"
     return (
-        f"this node's clock is {abs(off_ns) / _NS_PER_S:.1f} s {side} the other nodes' clocks: it "
-        "leaves leading to them"
+        f"this node's clock is {abs(off_ns) / _NS_PER_S:.1f} s {side} the other nodes' clocks: "
+        "this node avoids leadership"
     )
 
 
 def _clock_leaps(own: HealthProbe) -> str:
     return (
-        f"this node's clock says {_written(own.clock_ns)}, more than a year after the last block "
-        f"({_written(own.log_time_ns)}): it does not lead, because a block dates the ledger for "
-        "good. Correct the clock; if it is right, set lead_with_any_clock in [raft]"
+        f"this node's clock reads {_written(own.clock_ns)}, more than a year after the last block "
+        f"({_written(own.log_time_ns)}). The node will not lead, because a block would advance "
+        "log time irreversibly. Correct the clock; if it is right, set lead_with_any_clock in "
+        "[raft]"
     )
 
 
 def _log_time_is_ahead(own: HealthProbe) -> str:
     ahead_s = (own.log_time_ns - own.clock_ns) // _NS_PER_S
     return (
-        f"the log's time is {ahead_s} s ahead of the clocks, because they were wrong before, and "
-        f"stands still until {_written(own.log_time_ns)}: nothing expires until then, and clients "
-        "that do not go by the log's time are refused with TOO_LATE"
+        f"log time is {ahead_s} s ahead of the clocks, because they were wrong earlier, and is "
+        f"frozen until {_written(own.log_time_ns)}: nothing expires until then, and clients that "
+        "do not use log time are rejected with TOO_LATE"
     )
 
 

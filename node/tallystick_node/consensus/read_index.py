@@ -52,7 +52,9 @@ class ReadBatcher:
             async with asyncio.timeout(READ_INDEX_TIMEOUT_S):
                 return await future
         except TimeoutError as error:
-            raise NoQuorumError("no quorum confirmed a read index in time") from error
+            raise NoQuorumError(
+                "timed out waiting for a quorum to confirm the read index"
+            ) from error
 
     def answered(self, context: bytes, index: int) -> None:
         """Completes the reads of the round with this context and starts the next round."""
@@ -75,7 +77,7 @@ class ReadBatcher:
         """Fails all waiting reads with NoQuorumError."""
         for future in (*self._asked, *self._next):
             if not future.done():
-                future.set_exception(NoQuorumError("the node stops"))
+                future.set_exception(NoQuorumError("the node is shutting down"))
         self._asked, self._next = [], []
         self._end()
 

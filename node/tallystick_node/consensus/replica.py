@@ -215,8 +215,8 @@ class Replica:
         found = store.recovered
         if applied_index != found.hard_state.commit:
             raise StartRefusedError(
-                f"state is applied up to {applied_index}, the log is committed up to "
-                f"{found.hard_state.commit}: replay first"
+                f"the state is applied up to index {applied_index}, but the log is committed up "
+                f"to {found.hard_state.commit}: replay the log first"
             )
         tail = list(_read_all(store, applied_index + 1, found.last_index + 1))
         settings = config.raft
@@ -347,7 +347,7 @@ class Replica:
             raise NotLeaderError(0)
         if not self.fitness.may_date_blocks():
             self.fitness.judge()
-            raise ProposalRefusedError("this node's clock is ahead of the others'")
+            raise ProposalRefusedError("this node's clock is ahead of its peers' clocks")
         try:
             place = self._consensus.propose(block, tip)
             self._carry_out()
@@ -498,7 +498,7 @@ class Replica:
         if self._halted:
             return
         self._halted = True
-        error = RefusedByPeerError(f"node {peer} refuses this node: {why}")
+        error = RefusedByPeerError(f"node {peer} rejected this node: {why}")
         _log.error("refused by a peer", peer=peer, why=why)
         self._end_process("peers", error, ExitCode.REFUSED)
 

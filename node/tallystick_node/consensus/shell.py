@@ -240,7 +240,11 @@ class Consensus:
             self._actions.append(Refused(peer, error.reason, str(error)))
             return
         if parsed.sender != peer:
-            self._actions.append(Refused(peer, "forged", f"node {peer} wrote as {parsed.sender}"))
+            self._actions.append(
+                Refused(
+                    peer, "forged", f"node {peer} sent a frame claiming to be node {parsed.sender}"
+                )
+            )
             return
         kind = parsed.msg_type
         if kind in LEADER_WORDS and self._inbox.is_distrusted(peer, parsed.term):
@@ -303,9 +307,11 @@ class Consensus:
             raise NotLeaderError(self.leader_id)
         place = block_place(block)
         if place is None or not place.continues(self._chain.tip) or place.tip != tip:
-            raise ValueError(f"a block {place} does not continue {self._chain.tip} to {tip}")
+            raise ValueError(
+                f"the block {place} does not extend the chain from {self._chain.tip} to {tip}"
+            )
         if not self.may_change_members and changes_members(block):
-            raise ProposalDropped("another change of the members is under way")
+            raise ProposalDropped("another membership change is in progress")
         term, index = self._core.propose(block)
         self._pump()
         return term, index
@@ -574,7 +580,7 @@ class Consensus:
         if self.role is not Role.LEADER or not waits:
             self._progress_tick = self._tick_count
         elif self._tick_count - self._progress_tick >= self._patience.stalled_ticks:
-            detail = f"{self.uncommitted_entries} entries wait and none commits"
+            detail = f"no commit progress, with {self.uncommitted_entries} entries pending"
             self._actions.append(
                 Alarm(AlarmKind.STALLED_LEADER, self._raft_id, self._shown.term, detail)
             )

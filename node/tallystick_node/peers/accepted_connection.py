@@ -59,7 +59,9 @@ class AcceptedConnection:
             if self._task is None:
                 self._start(self._greet(message))
             else:
-                self._refuse(Refusal.BAD_FRAME, "frames come after the answer to a hello")
+                self._refuse(
+                    Refusal.BAD_FRAME, "received a frame before the hello was acknowledged"
+                )
         elif not message:
             self.link.send(VITALS_ANSWER + self._vitals())
         elif len(message) == SIZE_BYTES:
@@ -69,7 +71,7 @@ class AcceptedConnection:
         else:
             taken = self._inlet.take(self._peer, message)
             if taken is Taken.REFUSED:
-                self._refuse(Refusal.BAD_FRAME, "no honest peer sends this")
+                self._refuse(Refusal.BAD_FRAME, "invalid Raft frame")
             elif taken is Taken.FULL:
                 self.link.pause()
                 self._start(self._wait_for_room())
@@ -80,7 +82,7 @@ class AcceptedConnection:
         try:
             peer = await self._open_lanes.admit(certificate, hello)
             if lane is None:
-                raise PeerRefusalError(Refusal.BAD_FRAME, "there is no such lane")
+                raise PeerRefusalError(Refusal.BAD_FRAME, "unknown stream type")
         except PeerRefusalError as error:
             self._refuse(error.refusal, error.detail)
             return

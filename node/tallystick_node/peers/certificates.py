@@ -38,7 +38,7 @@ if TYPE_CHECKING:
 
 _DAY_S: Final = 86_400
 _RENEW: Final = "renew it with `tallystick node renew`"
-_REPLACE: Final = "put one there for the node's key, signed by the cluster's authority"
+_REPLACE: Final = "replace it with a certificate for the node's key, signed by the cluster's CA"
 
 _log = structlog.get_logger(__name__)
 

@@ -39,7 +39,7 @@ if TYPE_CHECKING:
 
 _MS: Final = 1000
 _SENT_AT_ONCE: Final = 64 * 1024  # above this, a copy costs more than a second write
-_HUNG_UP: Final = "the peer hung up"
+_HUNG_UP: Final = "the peer closed the connection"
 _MAX_PORT: Final = 65_535
 
 
@@ -283,10 +283,10 @@ async def _connect(address: str) -> socket.socket:
     loop = asyncio.get_running_loop()
     try:
         if int(port) > _MAX_PORT:
-            raise ValueError("there is no such port")
+            raise ValueError("port out of range")
         found = await loop.getaddrinfo(host.strip("[]"), int(port), type=socket.SOCK_STREAM)
     except ValueError as bad:  # the ledger accepts any text, which must not crash a node
-        raise OSError(f"{address!r} is no address") from bad
+        raise OSError(f"invalid address: {address!r}") from bad
     untried = [(family, where) for family, _, _, _, where in found]
     trying: set[asyncio.Task[socket.socket]] = set()
     error: BaseException | None = None
@@ -307,7 +307,7 @@ async def _connect(address: str) -> socket.socket:
         for task in trying:
             if not task.cancel() and task.exception() is None:
                 task.result().close()  # two attempts succeeded at once
-    raise error or OSError(f"{host} has no address")
+    raise error or OSError(f"no address found for host {host}")
 
 
 async def _connect_to(family: int, where: tuple[str | int | bytes, ...]) -> socket.socket:

@@ -183,7 +183,9 @@ def initialise(directory: Path, genesis_bytes: bytes, raft_id: int, *, nodes: by
     """
     for name in (GENESIS_FILE, INCARNATION_FILE, DATABASE_DIRECTORY):
         if (directory / name).exists():
-            raise AlreadyInitialisedError(f"{directory / name} exists: this is a node already")
+            raise AlreadyInitialisedError(
+                f"{directory / name} exists: the node is already initialized"
+            )
     genesis = _decode_genesis(genesis_bytes)
     _checked_member(genesis, nodes, raft_id, directory / IDENTITY_DIRECTORY)
     incarnation = secrets.token_bytes(INCARNATION_BYTES)
@@ -219,14 +221,14 @@ class _Owner:
 
 def _checked_member(genesis: Genesis, nodes: bytes, raft_id: int, keys: Path) -> Member:
     """Returns the node's membership entry after checking that its keys match."""
-    place = "table of nodes" if nodes else "genesis"
+    place = ("node table") if nodes else "genesis"
     try:
         membership = Membership.from_rows(genesis, nodes)
     except (LedgerError, ValueError) as error:
-        raise WrongStoreError(f"the table of nodes is damaged: {error}") from error
+        raise WrongStoreError(f"the node table is corrupt: {error}") from error
     listed = membership.members.get(raft_id) or membership.invited.get(raft_id)
     if listed is None:
-        raise WrongStoreError(f"the {place} has no node {raft_id}")
+        raise WrongStoreError(f"node {raft_id} not found in the {place}")
     try:
         found = (
             transport_identity(_read(keys / CERTIFICATE_FILE)),
@@ -234,9 +236,11 @@ def _checked_member(genesis: Genesis, nodes: bytes, raft_id: int, keys: Path) ->
             bytes(SigningKey(_read(keys / COSIGNER_SEED_FILE)).public_key),
         )
     except (LedgerError, ValueError) as error:
-        raise WrongStoreError(f"the keys in {keys} are damaged: {error}") from error
+        raise WrongStoreError(f"the keys in {keys} are corrupt: {error}") from error
     if found != (listed.transport_identity, listed.ledger_key, listed.cosigner_key):
-        raise WrongStoreError(f"the keys in {keys} are not those of node {raft_id} in the {place}")
+        raise WrongStoreError(
+            f"the keys in {keys} do not match those of node {raft_id} in the {place}"
+        )
     return listed
 
 
@@ -244,7 +248,7 @@ def _decode_genesis(content: bytes) -> Genesis:
     try:
         return Genesis.decode(content)
     except LedgerError as error:
-        raise WrongStoreError(f"not a genesis: {error}") from error
+        raise WrongStoreError(f"invalid genesis: {error}") from error
 
 
 def _read_nodes(directory: Path) -> bytes:
@@ -260,7 +264,7 @@ def _read_restorations(directory: Path, genesis: Genesis) -> tuple[Note, ...]:
         notes = parse_all(path.read_text(encoding="utf-8"))
         check_all(notes, genesis)
     except ValueError as error:
-        raise WrongStoreError(f"{path} restores nothing: {error}") from error
+        raise WrongStoreError(f"invalid restorations in {path}: {error}") from error
     return notes
 
 
@@ -268,9 +272,9 @@ def _decode_incarnation(content: bytes) -> bytes:
     try:
         incarnation = bytes.fromhex(content.decode())
     except ValueError as error:
-        raise WrongStoreError("the incarnation is damaged") from error
+        raise WrongStoreError("the INCARNATION file is corrupt") from error
     if len(incarnation) != INCARNATION_BYTES:
-        raise WrongStoreError("the incarnation is damaged")
+        raise WrongStoreError("the INCARNATION file is corrupt")
     return incarnation
 
 
@@ -279,8 +283,8 @@ def _read(path: Path) -> bytes:
         return path.read_bytes()
     except FileNotFoundError as error:
         raise NotInitialisedError(
-            f"{path} is missing: not a node, or one that was emptied; such a node has forgotten "
-            "its vote and its log: `tallystick node recover` brings it back"
+            f"{path} is missing: this is not a node directory, or it was wiped. A wiped node has "
+            "lost its vote and its log: use `tallystick node recover` to bring it back"
         ) from error
 
 

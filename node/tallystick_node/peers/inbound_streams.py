@@ -107,7 +107,7 @@ class InboundStreams:
         """
         peer = self.identify(certificate_pem)
         if hello is None or hello.raft_id != peer:
-            detail = f"the certificate is that of node {peer}"
+            detail = f"the hello does not match the certificate, which belongs to node {peer}"
             raise PeerRefusalError(Refusal.WRONG_NODE, detail)
         if hello.ledger_id != self.hello.ledger_id:
             raise self._lineage.refusal()
@@ -117,8 +117,8 @@ class InboundStreams:
                 _log.warning("peer refused: it is not the incarnation that is known", peer=peer)
             raise PeerRefusalError(
                 Refusal.INCARNATION,
-                f"node {peer} is known here with another incarnation: its directory was emptied or "
-                "made anew, so it has forgotten what it voted and acknowledged",
+                f"node {peer} is known here with a different incarnation: its directory was wiped "
+                "or recreated, so it has lost its votes and acknowledged entries",
             )
         return peer
 
@@ -162,6 +162,8 @@ class InboundStreams:
         if identity in self._raft_ids:
             return self._raft_ids[identity]
         if any(identity == node.transport_identity for node in self._gone.values()):
-            raise PeerRefusalError(Refusal.GONE, "operators have removed it from the ledger")
-        detail = "the certificate is not in the genesis"
+            raise PeerRefusalError(
+                Refusal.GONE, "operators have removed the connecting node from the ledger"
+            )
+        detail = "the certificate does not belong to a known node of this ledger"
         raise PeerRefusalError(Refusal.UNKNOWN_PEER, detail)

@@ -51,7 +51,7 @@ _NS_PER_S: Final = 1_000_000_000
 # The allowed clock skew between operators and nodes.
 _TOLERANCE_NS: Final = 3600 * _NS_PER_S
 
-BACK_UP: Final = "only a back-up of the ledger helps: `tallystick restore`"
+BACK_UP: Final = "restore the ledger from a backup with `tallystick restore`"
 
 
 @dataclass(frozen=True, slots=True)
@@ -169,8 +169,8 @@ class Recoveries:
         """
         if not self._witness.is_original():
             raise RecoveryRefusedError(
-                f"node {self._identity.raft_id} has forgotten a part of its own log, and has to "
-                f"catch up first. If it cannot, {BACK_UP}"
+                f"node {self._identity.raft_id} may have lost part of its own log and must catch "
+                f"up first. If it cannot, {BACK_UP}"
             )
         await self._require_silence(peer)
         if request:
@@ -218,37 +218,42 @@ class Recoveries:
         if rest_ns > 0:
             await asyncio.sleep(rest_ns / _NS_PER_S)
         if self._witness.heard_ns(raft_id) != heard_ns:
-            raise RecoveryRefusedError(f"node {raft_id} runs, so nothing may take its place")
+            raise RecoveryRefusedError(f"node {raft_id} is still running, so it cannot be replaced")
 
     def _objections(self, peer: int, signed: SignedRecovery) -> Iterator[str]:
         """Yields the reasons to reject a signed recovery, cheapest checks first."""
         recovery, latest = signed.recovery, self._pins.recovery
         if recovery.ledger_id != self._identity.ledger_id:
-            yield "this is for another ledger"
+            yield ("the recovery is for a different ledger")
         if recovery.raft_id != peer:
-            yield "this is for another node"
+            yield ("the recovery is for a different node")
         if recovery.incarnations.keys() != self._membership.members.keys():
-            yield "the ledger has other nodes by now: have the operators sign a new one"
+            yield (
+                "the membership has changed since the recovery was signed: ask the operators to "
+                "sign a new one"
+            )
         if not 0 < recovery.until_ns - self._witness.now().clock_ns <= VALID_NS + _TOLERANCE_NS:
-            yield "this has ended: have the operators sign a new one"
+            yield ("the recovery has expired: ask the operators to sign a new one")
         if recovery.lost and not self._membership.can_lose({*recovery.lost, peer}):
-            yield "without these nodes there is no majority"
+            yield ("the nodes that are not lost would not form a majority")
         if latest is None or latest.recovery != recovery:
             yield from self._changes(peer, recovery, latest.recovery.number if latest else 0)
         elif self._pins.pinned(peer) is not None:
-            yield f"node {peer} has come back by this once already"
+            yield (f"node {peer} has already used this recovery")
         quorum = self._operators.quorum()
         if signed.agreeing(self._operators.office_of) < quorum:
-            yield f"it takes the signatures of {quorum} operators in office"
+            yield (f"not enough signatures: {quorum} active operators must sign the recovery")
 
     def _changes(self, peer: int, recovery: Recovery, newest: int) -> Iterator[str]:
         """Yields the reasons why a new recovery conflicts with the pinned incarnations."""
         if recovery.number <= newest:
-            yield "a newer one is known here: have the operators sign a new one"
+            yield (
+                "a newer recovery has already been accepted: ask the operators to sign a new one"
+            )
         known = {each: self._pins.pinned(each) for each in recovery.counting}
         known[self._identity.raft_id] = fingerprint(self._identity.incarnation)
         if known.pop(peer) == recovery.incarnations[peer]:
-            yield f"this leaves node {peer} as it was"
+            yield (f"the recovery does not give node {peer} a new incarnation")
         for raft_id, incarnation in known.items():
             if incarnation not in {None, recovery.incarnations.get(raft_id)}:
-                yield f"node {raft_id} is known here with another incarnation"
+                yield (f"node {raft_id} is known here with a different incarnation")

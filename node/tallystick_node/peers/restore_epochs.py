@@ -67,7 +67,7 @@ class RestoreEpoch:
     def refusal(self) -> PeerRefusalError:
         """Returns the rejection for a peer from a different ledger or restore epoch."""
         if not self._identity.restorations:
-            return PeerRefusalError(Refusal.WRONG_LEDGER, "this node serves another ledger")
+            return PeerRefusalError(Refusal.WRONG_LEDGER, "this node belongs to a different ledger")
         return PeerRefusalError(Refusal.RESTORED, encode_all(self._identity.restorations))
 
     def is_replaced(self, shown: str) -> bool:
@@ -102,8 +102,8 @@ def check_replaced(directory: Path) -> None:
     """Raises ReplacedError if a restoration has superseded this node."""
     if (directory / REPLACED_FILE).exists():
         raise ReplacedError(
-            "the operators have restored this ledger from a back-up, without this node; its "
-            f"directory may have records that the ledger lacks: keep it ({REPLACED_FILE})"
+            "operators have restored this ledger from a backup, without this node. Keep its "
+            f"directory: it may have records that the restored ledger lacks (see {REPLACED_FILE})"
         )
 
 
@@ -121,7 +121,7 @@ def check_decided(
     is_new = next_sequence == Restoration.parse(latest.text).last_sequence + 1
     if is_new and (count := _lacking(latest, identity, membership, operators)):
         raise WrongStoreError(
-            f"{RESTORED_FILE} lacks the signatures of operators in office: {count}"
+            f"{RESTORED_FILE} is missing signatures from active operators: {count} more needed"
         )
 
 

@@ -143,7 +143,7 @@ class PeerServer:
     async def _entry(self, key: bytes, context: Context) -> bytes:
         await self._greet(context)
         if len(key) != KEY_BYTES:
-            await _refuse(context, Refusal.BAD_FRAME, "an index has 8 bytes")
+            await _refuse(context, Refusal.BAD_FRAME, "invalid log index: expected 8 bytes")
         index = index_of_key(key)
         try:
             payload = await asyncio.to_thread(self._payload_of, index)
@@ -151,9 +151,11 @@ class PeerServer:
             # Not fatal, unlike when this node needs the entry itself: the requester is already
             # down, and losing a second node would stop the ledger.
             _log.exception("an entry that a peer asked for is damaged here, too", index=index)
-            await context.abort(grpc.StatusCode.DATA_LOSS, "the entry is damaged here, too")
+            await context.abort(grpc.StatusCode.DATA_LOSS, "the entry is corrupt on this node too")
         if payload is None:
-            await context.abort(grpc.StatusCode.NOT_FOUND, "the log ends before this entry")
+            await context.abort(
+                grpc.StatusCode.NOT_FOUND, "entry not found: this node's log ends before that index"
+            )
         return payload
 
     async def _vitals(self, _request: bytes, context: Context) -> bytes:
@@ -180,7 +182,7 @@ class PeerServer:
             while (frame := await _next_frame(context)) is not None:
                 taken = self._inlet.take(peer, frame)
                 if taken is Taken.REFUSED:
-                    await _refuse(context, Refusal.BAD_FRAME, "no honest peer sends this")
+                    await _refuse(context, Refusal.BAD_FRAME, "invalid Raft frame")
                 elif taken is Taken.FULL:
                     await self._inlet.room(peer)
         except asyncio.CancelledError:
@@ -188,7 +190,7 @@ class PeerServer:
                 raise
             # Otherwise gRPC would not notify the sender, and a live peer would write to a dead
             # stream forever. The abort makes it reconnect.
-            await context.abort(grpc.StatusCode.ABORTED, "a newer stream took its place")
+            await context.abort(grpc.StatusCode.ABORTED, "the stream was replaced by a newer one")
         return b""
 
     async def _greet(self, context: Context) -> int:
@@ -213,4 +215,4 @@ async def _next_frame(context: Context) -> bytes | None:
 
 async def _refuse(context: Context, refusal: str, detail: str) -> NoReturn:
     await context.abort(grpc.StatusCode.FAILED_PRECONDITION, detail, ((REFUSAL_KEY, refusal),))
-    raise RuntimeError("abort returned")
+    raise RuntimeError("context.abort() returned instead of raising")

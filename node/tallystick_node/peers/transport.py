@@ -56,7 +56,7 @@ _log = structlog.get_logger(__name__)
 
 _CERTIFICATE_REFUSED: Final = re.compile(r"CERTIFICATE_VERIFY_FAILED: (?P<why>[^:]+)")
 """Extracts BoringSSL's reason, such as `certificate has expired`, from a gRPC error."""
-_OTHER_KEY: Final = "it does not show the key that this node knows for it"
+_OTHER_KEY: Final = "the peer presented a different key than the one that the ledger lists for it"
 
 
 @dataclass(frozen=True, slots=True)
@@ -332,11 +332,15 @@ class PeerStream:
     async def _check(self, hello: Hello | None) -> None:
         """Verifies the Raft id, ledger and incarnation in the peer's hello."""
         if hello is None:
-            raise _PeerMismatchError("the peer does not say who it is")
+            raise _PeerMismatchError("the peer did not send a valid hello")
         if hello.raft_id != self.peer or hello.ledger_id != self._hello.ledger_id:
-            raise _PeerMismatchError(f"node {hello.raft_id} of ledger {hello.ledger_id.hex()}")
+            raise _PeerMismatchError(
+                f"the server is node {hello.raft_id} of ledger {hello.ledger_id.hex()}"
+            )
         if not await self._pins.accepts(self.peer, hello.incarnation):
-            raise _PeerMismatchError("its directory was emptied or made anew; it is not talked to")
+            raise _PeerMismatchError(
+                "the peer has a different incarnation: its directory was wiped or recreated"
+            )
 
     async def _use(self, way: OutboundConnection | GrpcStream) -> None:
         self._way = way
@@ -360,9 +364,14 @@ class PeerStream:
                 self._events.refused(self.peer, error.detail)
             case PeerRefusalError(refusal=Refusal.RESTORED):
                 if self._lineage.is_replaced(error.detail):
-                    self._events.refused(self.peer, "the ledger was restored without it")
+                    self._events.refused(
+                        self.peer, "the ledger was restored from a backup without this node"
+                    )
                 else:
-                    self._warn("peer refuses this node", "it has lived through another restoration")
+                    self._warn(
+                        "peer refuses this node",
+                        "the peer belongs to a different restoration of the ledger",
+                    )
             case PeerRefusalError():
                 self._events.disowned(self.peer, error.refusal)
                 self._warn("peer refuses this node", error.detail)
@@ -393,4 +402,4 @@ def _reason(error: Exception) -> str:
     names_itself = isinstance(error, ssl.SSLError | socket.gaierror)
     if isinstance(error, OSError) and error.errno and not names_itself:
         return os.strerror(error.errno)  # asyncio's own message says only that the call failed
-    return str(error) or "no answer"
+    return str(error) or ("no response")

@@ -73,11 +73,11 @@ class AuditLog:
         if not trouble and not self._has_room():
             trouble = "its disk is full"
         elif not trouble and len(self._unwritten) >= MAX_UNWRITTEN_READS:
-            trouble = "too many reads wait to be noted"
+            trouble = "too many entries are waiting to be written"
         if trouble:
             raise UntracedError(
-                "this node cannot note what is read with AUDIT keys, so it answers none: "
-                f"{trouble}; ask another node"
+                "this node cannot write its audit log, so it rejects reads with AUDIT keys: "
+                f"{trouble}; try another node"
             )
         self._unwritten.append(read)
         self._write_soon()

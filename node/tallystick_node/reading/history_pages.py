@@ -123,12 +123,12 @@ class Listing:
     def position(self, token: bytes) -> int:
         """Returns the position in a page token, or raises BadPageTokenError."""
         if len(token) != _TOKEN.size:
-            raise BadPageTokenError("the page token is none")
+            raise BadPageTokenError("invalid page token")
         version, position, digest = _TOKEN.unpack(token)
         if version != _TOKEN_VERSION or digest != self._digest():
             raise BadPageTokenError(
-                "the page token is that of another list: account, filter and order have to be the "
-                "same for all pages"
+                "the page token belongs to a different listing: use the same account, filter and "
+                "order for all pages"
             )
         return int(position)
 
@@ -359,20 +359,20 @@ class HistoryReads:
         """Returns the id of the object that a record created (format.md section 4)."""
         key = self._kernel.row(Table.KEY, signer)
         if key is None:
-            fatal("history", f"the key {signer.hex()} has signed, but is not known")
+            fatal("history", f"the signing key {signer.hex()} of an applied envelope was not found")
         principal = PrincipalId(key[_PRINCIPAL])
         return object_id(self._ledger_id, principal, EnvelopeId(envelope_id), index)
 
     def _index_of(self, sequence: int) -> int:
         index = self._store.index_of_sequence(sequence)
         if index is None:
-            fatal("history", f"record {sequence} is in the index, but in no block")
+            fatal("history", f"record {sequence} is in the history index, but not in any block")
         return index
 
     def _block(self, index: int) -> AppliedBlock:
         payload = self._store.payload(index)
         if payload is None:
-            fatal("history", f"entry {index} was applied, but is not in the log")
+            fatal("history", f"applied entry {index} is missing from the log")
         return AppliedBlock(payload, self._store.applied_rows(index))
 
 

@@ -241,7 +241,7 @@ class MembershipProofs:
     async def _receipt(self, step: MembershipChange) -> SignedReceipt:
         found = await self.proofs.run(None, lambda: self.reads.find(step.sequence))
         if found is None:
-            raise NotReachedError(f"record {step.sequence} is not there yet")
+            raise NotReachedError(f"record {step.sequence} has not been applied yet")
         return await self.proofs.receipt(found, step.sequence, _NO_ACCOUNT, size=step.size)
 
     def _read(self, answer: bytes | None, own: Note, membership: Membership) -> Note | None:
@@ -252,7 +252,7 @@ class MembershipProofs:
             note = Note.parse(answer.decode())
             note = checkpoints.without_strangers(note, self.genesis, membership)
             if note.text != own.text:
-                raise LedgerError("it has signed another log")
+                raise LedgerError("the peer signed a different log")
             self._signers(note, membership)
         except (LedgerError, ValueError) as error:
             _log.warning("a peer signs a change of the nodes in a wrong way", why=str(error))

@@ -147,7 +147,7 @@ class Proofs:
         if self._newest_size <= leaf_index or not is_fresh:
             size = self._store.tree_leaf_count()
             if not size:
-                raise NotReachedError("nothing is in the log yet")
+                raise NotReachedError("the log is empty")
             self._newest_size, self._newest_at_s = size, now_s
         return self._sign(self._newest_size)
 
@@ -157,10 +157,12 @@ class Proofs:
             return note
         leaf_count = self._store.tree_leaf_count()
         if size > leaf_count:
-            raise NotReachedError(f"{leaf_count} envelopes are in the log here, not {size}")
+            raise NotReachedError(
+                f"tree size {size} not reached yet: this node's log has {leaf_count} envelopes"
+            )
         log_time_ns = self._store.tree_time_ns(size)
         if log_time_ns is None:
-            raise NoSuchTreeError(f"the log never had {size} envelopes behind a block")
+            raise NoSuchTreeError(f"tree size {size} is not at a block boundary")
         self._remember(size, leaf_count)
         tree = (size, tiles.root(self._store.tree_hashes, size))
         note = checkpoints.sign(self._genesis, self._node, self._keys, tree, log_time_ns)
@@ -176,11 +178,14 @@ class Proofs:
             signed_size, root = self._store.signed_tree()
             if signed_size > leaf_count:
                 raise NotReachedError(
-                    f"this node has signed {signed_size} envelopes and lacks some"
+                    f"this node previously signed a log of {signed_size} envelopes and has not "
+                    "caught up to that size yet"
                 )
             if tiles.root(read, signed_size) != root:
                 fatal(
-                    "proofs", f"the log of {signed_size} envelopes is not the one that was signed"
+                    "proofs",
+                    f"the log of {signed_size} envelopes differs from the one that this node "
+                    "signed earlier",
                 )
             self._signed_size = signed_size
         if size > self._signed_size:
@@ -233,10 +238,10 @@ class Proofs:
         )
         first_leaf = self._store.first_leaf_of(found.first_sequence)
         if first_leaf is None:
-            raise DamagedLogError(f"record {found.first_sequence} has no leaf")
+            raise DamagedLogError(f"no log tree leaf found for record {found.first_sequence}")
         index = first_leaf + found.position
         if self._store.tree_hashes(0, index, 1) != leaf.leaf_hash():
-            raise DamagedLogError(f"leaf {index} of the log tree is not that of its envelope")
+            raise DamagedLogError(f"leaf {index} of the log tree does not match its envelope")
         return leaf, index
 
 

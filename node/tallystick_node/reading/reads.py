@@ -157,7 +157,9 @@ class Reads:
         try:
             await asyncio.wait_for(future, timeout_s)
         except TimeoutError as error:
-            raise ReadTimeoutError(f"{until} is not applied here within {timeout_s} s") from error
+            raise ReadTimeoutError(
+                f"timed out after {timeout_s} s waiting for this node to apply position {until}"
+            ) from error
         finally:
             self._waiting_count -= 1
             # prune timed-out waits, whose target may never come
@@ -177,7 +179,9 @@ class Reads:
             try:
                 index = await asyncio.wait_for(self._source.read_index(), timeout_s)
             except TimeoutError as error:
-                raise ReadTimeoutError(f"no quorum confirmed within {timeout_s} s") from error
+                raise ReadTimeoutError(
+                    f"timed out after {timeout_s} s waiting for a quorum to confirm the read"
+                ) from error
             await self.wait_for_index(index, timeout_s)
         if at_least_sequence:
             await self.wait_for_sequence(at_least_sequence, timeout_s)

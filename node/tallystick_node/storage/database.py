@@ -119,7 +119,7 @@ class Database:
     def create(cls, path: Path) -> Self:
         """Creates a database, raising AlreadyInitialisedError if `path` exists."""
         if path.exists():
-            raise AlreadyInitialisedError(f"{path} exists: a store is never made over another")
+            raise AlreadyInitialisedError(f"{path} exists: refusing to overwrite an existing store")
         return cls(_open(path, create=True), path.parent)
 
     @classmethod
@@ -139,8 +139,8 @@ class Database:
         # Checked first, because RocksDB would create the directory.
         if not (path / "CURRENT").is_file():
             raise NotInitialisedError(
-                f"there is no store in {path}: a node whose directory was emptied has forgotten "
-                "its vote and its log: `tallystick node recover` brings it back"
+                f"no store found in {path}. A node whose directory was wiped has lost its vote "
+                "and its log: use `tallystick node recover` to bring it back"
             )
         with _explained(path):
             rocks = _open(path, create=False, drop_torn_log=drop_torn_log, turn=turn)
@@ -254,7 +254,7 @@ def _explained(path: Path) -> Iterator[None]:
         yield
     except Exception as error:
         if "orrupt" in str(error):
-            raise DamagedLogError(f"the store in {path} is damaged: {error}") from error
+            raise DamagedLogError(f"the store in {path} is corrupt: {error}") from error
         raise StartRefusedError(f"cannot open the store in {path}: {error}") from error
 
 

@@ -51,10 +51,14 @@ class DiskMonitor:
         self._handed_over_s = -FULL_LEADER_S
         self.is_full = store.room.measure() >= Fill.FULL
         metrics.watch(
-            "disk_free_bytes", "Room left on the disk of the store", lambda: store.room.free_bytes
+            "disk_free_bytes",
+            "Free bytes on the disk that holds the store",
+            lambda: store.room.free_bytes,
         )
         metrics.watch(
-            "disk_full", "1 while the node takes no new work for want of room", lambda: self.is_full
+            "disk_full",
+            "1 while the node rejects new writes because its disk is full, otherwise 0",
+            lambda: self.is_full,
         )
 
     async def run(self) -> None:

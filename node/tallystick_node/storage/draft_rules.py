@@ -27,8 +27,9 @@ def refuse_draft(directory: Path, in_force: int) -> None:
         number = mark.read_bytes().strip().rpartition(b" ")[2]
         draft = f"draft {number.decode()}" if number.isdigit() else "an unknown draft"
         raise DraftRulesError(
-            f"this directory follows {draft} of rules version {in_force}; this release has the "
-            "final version: run it with the release that it was made with, or begin a new ledger"
+            f"this directory uses {draft} of rules version {in_force}, but this release supports "
+            "only the final version: run it with the release that created it, or start a new "
+            "ledger"
         )
     mark.unlink()  # durably, before the ledger can upgrade to the final version
     sync_directory(directory)

@@ -183,14 +183,18 @@ class LogRows:
         first = entries[0].index
         kept = max(self._state.hard_state.commit, self._sealed.row.last)
         if not kept < first <= last + 1:
-            raise RuntimeError(f"entry {first} does not follow the log, which ends at {last}")
+            raise RuntimeError(
+                f"entry {first} does not continue the log, which ends at index {last}"
+            )
         database = self._database
         if first <= last:
             for name in ("log", "meta"):
                 batch.delete_range(index_key(first), index_key(last + 1), database.handles[name])
         for position, entry in enumerate(entries):
             if entry.index != first + position:
-                raise RuntimeError(f"entry {entry.index} stands where {first + position} belongs")
+                raise RuntimeError(
+                    f"expected entry {first + position}, but got entry {entry.index}"
+                )
             key = index_key(entry.index)
             batch.put(key, entry.payload, database.handles["log"])
             batch.put(key, EntryMeta.of(entry).encode(), database.handles["meta"])
@@ -339,7 +343,7 @@ def check_log(
         raise _damaged(expected, f"meta row ({error})") from error
     if expected != state.last_index + 1:
         raise DamagedLogError(
-            f"the log ends at {expected - 1}, but its last write ended at {state.last_index}",
+            f"the log ends at index {expected - 1}, but its state row says {state.last_index}",
             min(expected, state.last_index + 1),
         )
     if state.hard_state.commit > state.last_index:
@@ -369,7 +373,7 @@ def _check_meta(expected: int, index: int, row: bytes, term_before: int) -> int:
         raise _damaged(index, "meta row")
     term = meta.term
     if term < term_before:
-        raise DamagedLogError(f"entry {index} has a lower term than the one before", index)
+        raise DamagedLogError(f"entry {index} has a lower term than the previous entry", index)
     return term
 
 
@@ -388,7 +392,7 @@ def _decode_meta(index: int, row: bytes | None) -> EntryMeta | None:
 
 def _damaged(index: int, what: str) -> DamagedLogError:
     return DamagedLogError(
-        f"entry {index} of the log was written, but its {what} is missing or damaged; this node "
-        "must not vote or acknowledge before `tallystick node repair` has put it back",
+        f"the {what} of log entry {index} is missing or corrupt. This node must not vote or "
+        "acknowledge entries until `tallystick node repair` has restored it",
         index,
     )

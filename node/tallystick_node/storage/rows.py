@@ -168,7 +168,7 @@ class EntryMeta:
     def decode(cls, row: bytes) -> Self:
         """Parses the row, raising ValueError if it is malformed."""
         if len(row) not in {_META.size, _META.size + 1}:
-            raise ValueError("an entry's meta row has the wrong size")
+            raise ValueError("an entry's meta row has an invalid size")
         kind = DigestKind(row[_META.size]) if len(row) > _META.size else DigestKind.SHA_256
         term, length, digest = _META.unpack_from(row)
         return cls(term, length, digest, kind)

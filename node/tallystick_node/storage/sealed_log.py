@@ -64,7 +64,9 @@ class SealedRow:
         """Returns the row with `segment` appended. Raises ValueError if it does not follow."""
         table, term = segment.table, self.runs[-1][1] if self.runs else 0
         if table.first != self.last + 1 or table.previous != self.name or table.runs[0][1] < term:
-            raise ValueError(f"{segment.path} does not follow entry {self.last}")
+            raise ValueError(
+                f"{segment.path} does not continue the sealed log, which ends at entry {self.last}"
+            )
         runs = table.runs[1:] if table.runs[0][1] == term else table.runs
         return type(self)(self.whole_from, table.last, table.name, self.runs + runs)
 
@@ -110,7 +112,7 @@ class SealedLog:
         try:
             self.row = SealedRow() if row is None else SealedRow.decode(row)
         except (ValueError, struct.error) as error:
-            raise DamagedLogError(f"the row of the sealed log is damaged: {error}") from error
+            raise DamagedLogError(f"the sealed log's database row is corrupt: {error}") from error
 
     def begin(self) -> SegmentWriter:
         """Returns a writer for the next segment.
@@ -202,7 +204,7 @@ class SealedLog:
         cursor = self._database.rows.iter()
         cursor.seek_for_prev(SEGMENT_PREFIX + index_key(index))
         if not cursor.valid() or not cursor.key().startswith(SEGMENT_PREFIX):
-            raise DamagedLogError(f"no segment of the log has entry {index}", index)
+            raise DamagedLogError(f"no log segment contains entry {index}", index)
         return _Named(index_of_key(cursor.key()[len(SEGMENT_PREFIX) :]), cursor.value())
 
 

@@ -103,11 +103,11 @@ class Table:
     def decode(cls, content: bytes) -> Self:
         """Parses a table, raising ValueError if it is malformed."""
         if len(content) < _HEAD.size:
-            raise ValueError("the table is cut off")
+            raise ValueError("the segment table is truncated")
         magic, runs, chunks, _, first, last, ledger_id, previous = _HEAD.unpack_from(content)
         middle = _HEAD.size + runs * _RUN.size
         if magic != _MAGIC or len(content) != middle + chunks * _CHUNK.size:
-            raise ValueError("the table has an unknown version or a wrong size")
+            raise ValueError("the segment table has an unknown version or an invalid size")
         table = cls(
             first,
             last,
@@ -120,7 +120,7 @@ class Table:
             starts = [start for start, _ in parts]
             rising = all(one < other for one, other in pairwise(starts))
             if not starts or not rising or starts[0] != first or starts[-1] > last:
-                raise ValueError("the table contradicts itself")
+                raise ValueError("the segment table is inconsistent")
         return table
 
 
@@ -153,17 +153,17 @@ class Segment:
                 table_bytes, chunks, magic = _FOOT.unpack(file.read())
                 start = end - table_bytes - chunks * _SIZE.size
                 if magic != _MAGIC or start < 0:
-                    raise ValueError("its end is damaged")
+                    raise ValueError("invalid footer")
                 file.seek(start)
                 content = file.read(table_bytes)
                 sizes = tuple(size for (size,) in _SIZE.iter_unpack(file.read(end - file.tell())))
             if hashlib.sha256(content).digest() != name:
-                raise ValueError("its table does not match its name")
+                raise ValueError("the table does not match the hash in the file name")
             table = Table.decode(content)
             if len(sizes) != len(table.chunks) or sum(sizes) != start or table.first != first:
-                raise ValueError("its parts do not fit together")
+                raise ValueError("the table is inconsistent with the file")
         except (OSError, ValueError, struct.error) as error:
-            raise DamagedLogError(f"{path} is damaged: {error}", first) from error
+            raise DamagedLogError(f"{path} is corrupt: {error}", first) from error
         return cls(path, table, sizes)
 
     @property
@@ -243,8 +243,8 @@ class Segment:
                 raise ValueError("a chunk does not match its digest")
         except (OSError, ValueError, zlib.error) as error:
             raise DamagedLogError(
-                f"{self.path} is damaged from entry {first} on: {error}; `tallystick node repair` "
-                "puts it back",
+                f"{self.path} is corrupt from entry {first} on: {error}; run `tallystick node "
+                "repair` to restore it",
                 first,
             ) from error
         return chunk
@@ -308,7 +308,7 @@ class SegmentWriter:
         if self._lengths:
             self._write_chunk()
         if not self._chunks:
-            raise ValueError("a segment has at least one entry")
+            raise ValueError("a segment must have at least one entry")
         table = Table(
             self._first,
             self.next_index - 1,
@@ -365,7 +365,7 @@ def write_segment(
         writer = writer or SegmentWriter(directory, ledger_id, previous, entry.index)
         writer.add(entry)
     if writer is None:
-        raise ValueError("a segment has at least one entry")
+        raise ValueError("a segment must have at least one entry")
     return writer.finish()
 
 
@@ -380,4 +380,4 @@ def _parse(path: Path) -> tuple[int, bytes]:
     try:
         return int(first), bytes.fromhex(name)
     except ValueError as error:
-        raise DamagedLogError(f"{path} is not the file of a segment") from error
+        raise DamagedLogError(f"invalid segment file name: {path}") from error

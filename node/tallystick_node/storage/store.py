@@ -132,7 +132,7 @@ class Store(LogRows, DerivedRows, HistoryRows):
         """
         if directory.exists() and any(directory.iterdir()):
             raise AlreadyInitialisedError(
-                f"{directory} is not empty: it may hold a node's only copy"
+                f"{directory} is not empty: it may contain the only copy of a node's data"
             )
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         SyncMark.create(directory)
@@ -332,11 +332,11 @@ def _open_database(database: type[Database], path: Path, mark: SyncMark, turn: i
 def _check_owner(database: Database, owner: Owner) -> None:
     row: bytes | None = database.rows.get(OWNER_KEY)
     if row is None:
-        raise NotInitialisedError("the store was never finished: its owner is missing")
+        raise NotInitialisedError("the store was not fully created: its owner row is missing")
     try:
         found = OwnerRow.decode(row)
     except ValueError as error:
-        raise DamagedLogError(f"the store's owner row is damaged: {error}") from error
+        raise DamagedLogError(f"the store's owner row is corrupt: {error}") from error
     for name, own, other in (
         ("ledger", owner.ledger_id.hex(), found.ledger_id.hex()),
         ("node", owner.raft_id, found.raft_id),
@@ -359,15 +359,17 @@ def _read_state(database: Database, mark: SyncMark, sealed: SealedRow) -> StateR
 def _check_state(row: bytes | None, mark: SyncMark) -> StateRow:
     """Parses the state row, raising DamagedLogError if it is behind the sync mark."""
     if row is None:
-        raise DamagedLogError("the hard state is missing: this node may have voted, and not again")
+        raise DamagedLogError(
+            "the Raft hard state is missing: this node may already have voted, so it must not start"
+        )
     try:
         state = StateRow.decode(row)
     except ValueError as error:
-        raise DamagedLogError(f"the hard state is damaged: {error}") from error
+        raise DamagedLogError(f"the Raft hard state is corrupt: {error}") from error
     if state.group < mark.group:
         raise DamagedLogError(
-            f"synced writes are missing: the store ends with group {state.group}, but group "
-            f"{mark.group} was durable; this node may have acknowledged what it does not hold",
+            f"synced writes are missing: the store ends at write group {state.group}, but group "
+            f"{mark.group} was durable. This node may have lost entries that it acknowledged",
             state.last_index + 1,
         )
     return state

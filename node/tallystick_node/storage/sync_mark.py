@@ -69,12 +69,16 @@ class SyncMark:
         try:
             descriptor = os.open(path, os.O_RDWR)
         except FileNotFoundError as error:
-            raise NotInitialisedError(f"{path} is missing: what was synced is unknown") from error
+            raise NotInitialisedError(
+                f"{path} is missing: cannot verify that the store has all synced writes"
+            ) from error
         try:
             row = checked(os.pread(descriptor, 64, 0), _MARK.size)
         except ValueError as error:
             os.close(descriptor)
-            raise DamagedLogError(f"{path} is damaged: what was synced is unknown") from error
+            raise DamagedLogError(
+                f"{path} is corrupt: cannot verify that the store has all synced writes"
+            ) from error
         magic, group = _MARK.unpack(row)
         if magic not in {_ALL_IN_ROWS, _HAS_SEGMENTS}:
             os.close(descriptor)
@@ -123,7 +127,7 @@ class SyncMark:
     def _write(self, group: int) -> None:
         row = _encode(group, self._magic)
         if os.pwrite(self._descriptor, row, 0) != len(row):
-            raise OSError(errno.EIO, "the sync mark was written in part")
+            raise OSError(errno.EIO, "short write to the sync mark")
         self._group = group
 
 

@@ -101,7 +101,9 @@ class TreeRows:
         try:
             size, root = _SIGNED.unpack(checked(row, _SIGNED.size))
         except ValueError as error:
-            raise DamagedLogError("what this node has signed is damaged") from error
+            raise DamagedLogError(
+                "the record of the last tree that this node signed is corrupt"
+            ) from error
         return size, root
 
     def write_signed_tree(self, size: int, root: bytes) -> None:

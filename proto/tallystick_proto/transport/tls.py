@@ -29,9 +29,9 @@ RECORDS_AT_ONCE: Final = 32
 # Per connection, such as session tickets and key updates. Nodes and the SDK send none.
 MAX_RECORDS_WITHOUT_DATA: Final = 8
 
-_HUNG_UP: Final = "the peer hung up"
-_WORN: Final = "its keys have encrypted enough"
-_NO_DATA: Final = "the peer sends records of TLS without data"
+_HUNG_UP: Final = "the peer closed the connection"
+_WORN: Final = "the connection reached the data limit for its TLS keys"
+_NO_DATA: Final = "the peer sent too many TLS records without application data"
 _RECORD_BYTES: Final = 16 * 1024
 _HEADER_BYTES: Final = 5  # a TLS record header, whose last two bytes are the payload length
 

@@ -153,7 +153,7 @@ def _decode_hint(message: bytes, earlier: LeaderHint | None) -> LeaderHint:
             try:
                 address = _as_bytes(value).decode()
             except UnicodeDecodeError as error:
-                raise WireError("the address of the leader is not UTF-8") from error
+                raise WireError("the leader's address is not valid UTF-8") from error
     return LeaderHint(raft_id, address)
 
 
@@ -168,7 +168,7 @@ def _encode_bytes(number: int, value: bytes, *, keep_empty: bool = False) -> byt
 
 def _encode_varint(value: int) -> bytes:
     if not 0 <= value < _U64:
-        raise ValueError(f"{value} is outside u64")
+        raise ValueError(f"{value} is out of range for u64")
     encoded = bytearray()
     while value > 0x7F:
         encoded.append(value & 0x7F | 0x80)
@@ -185,7 +185,7 @@ def _fields(message: bytes) -> list[tuple[int, int | bytes]]:
     while offset < end:
         count += 1
         if count > MAX_FIELDS:
-            raise WireError(f"more than {MAX_FIELDS} fields")
+            raise WireError(f"the message has more than {MAX_FIELDS} fields")
         number, wire_type, offset = _read_tag(message, offset)
         if wire_type == _VARINT:
             value, offset = _read_varint(message, offset)
@@ -198,9 +198,9 @@ def _fields(message: bytes) -> list[tuple[int, int | bytes]]:
         elif wire_type == _FIXED32:
             size = 4
         else:
-            raise WireError(f"wire type {wire_type}")
+            raise WireError(f"unsupported wire type {wire_type}")
         if size > end - offset:
-            raise WireError("a field is longer than the message")
+            raise WireError("a field extends past the end of the message")
         if wire_type == _BYTES:
             fields.append((number, message[offset : offset + size]))
         offset += size
@@ -212,7 +212,7 @@ def _read_tag(message: bytes, offset: int) -> tuple[int, int, int]:
     tag, offset = _read_varint(message, offset, _SHORT_MAX_BYTES)
     number, wire_type = tag >> 3, tag & 7
     if number == 0 or tag > _U32_MASK:
-        raise WireError(f"field number {number}")
+        raise WireError(f"invalid field number {number}")
     return number, wire_type, offset
 
 
@@ -226,16 +226,16 @@ def _read_varint(
         if byte < 0x80:
             return value & (_U64 - 1), position + 1
         shift += 7
-    raise WireError("a varint that does not end")
+    raise WireError("truncated or overlong varint")
 
 
 def _as_bytes(value: int | bytes) -> bytes:
     if isinstance(value, int):
-        raise WireError("a number where bytes belong")
+        raise WireError("expected a bytes field, got a varint")
     return value
 
 
 def _as_int(value: int | bytes) -> int:
     if isinstance(value, bytes):
-        raise WireError("bytes where a number belongs")
+        raise WireError("expected a varint field, got bytes")
     return value

@@ -17,30 +17,35 @@ from tallystick.texts.text_files import write_text
 from tallystick_ledger.ids import AccountId
 from tallystick_ledger.state_rows import AccountFlags, AccountRow
 
-app = typer.Typer(no_args_is_help=True, help="Open, read, freeze and close accounts.")
+app = typer.Typer(no_args_is_help=True, help="Open, show, freeze and close accounts.")
 
-_Account = Annotated[str, typer.Argument(help="The account's name in the address book, or its id.")]
+_Account = Annotated[str, typer.Argument(help="Account name from the address book, or account ID.")]
 
 
 @app.command("open")
 def open_account(
     options: Options,
-    unit: Annotated[str, typer.Option(help="The unit it holds: symbol or id.")],
+    unit: Annotated[str, typer.Option(help="Unit of the account, by symbol or ID.")],
     owners: Annotated[
         list[str] | None,
         typer.Argument(
-            help="Principals whose keys are in keys/; each gets an account. Default: who signs.",
+            help="Principals to open an account for, each with a key in keys/. Default: the "
+            "signer.",
             metavar="[OWNER]...",
         ),
     ] = None,
     name: Annotated[
-        str, typer.Option(help="A name for the address book. Default: OWNER.UNIT, as alice.usd.")
+        str,
+        typer.Option(
+            help="Name for the account in the address book. Default: OWNER.UNIT, such as alice.usd."
+        ),
     ] = "",
 ) -> None:
     """Open an account for the signer, or one for each OWNER."""
     if owners and (options.key is not None or (name and len(owners) > 1)):
         raise InvalidArgument(
-            "Each owner opens its account with its own key.", advice="Leave out --key and --name."
+            "OWNER cannot be combined with --key, and multiple owners cannot share a --name.",
+            advice="Omit --key and --name: each owner signs with its own key.",
         )
     keys = [find_key(owner, options.profile) for owner in owners] if owners else [options.key]
     made = [_open(options.profile, each, unit, name) for each in keys]
@@ -61,10 +66,10 @@ def _open(profile: Path | None, key: Path | None, unit: str, name: str) -> dict[
         if not name:
             owner = opened.client.signer.name
             if not owner or not symbol:
-                raise InvalidArgument("The account needs a name.", advice="Add --name NAME.")
+                raise InvalidArgument("Missing account name.", advice="Add --name NAME.")
             name = require_name(f"{owner}.{symbol.lower()}")
         if name in opened.book.accounts:
-            raise InvalidArgument(f"There is an account {name} in the address book already.")
+            raise InvalidArgument(f"Account {name} already exists in the address book.")
         created = opened.client.accounts.open(unit_id)
         opened.book.accounts[name] = AccountEntry(created.id, symbol)
         opened.book.save()
@@ -79,10 +84,13 @@ def _open(profile: Path | None, key: Path | None, unit: str, name: str) -> dict[
 @app.command()
 def add(
     options: Options,
-    name: Annotated[str, typer.Argument(help="A name for the address book.")],
-    account: Annotated[str, typer.Argument(help="The account's id.")],
+    name: Annotated[str, typer.Argument(help="Name for the account in the address book.")],
+    account: Annotated[str, typer.Argument(help="ID of the account to add.")],
     unit: Annotated[
-        str, typer.Option(help="The unit it holds, by symbol, if this key cannot read it.")
+        str,
+        typer.Option(
+            help="Symbol of the account's unit. Needed only if your key cannot read the account."
+        ),
     ] = "",
     replace: ReplaceOption = False,
 ) -> None:
@@ -93,12 +101,14 @@ def add(
         unit_id = opened.book.unit(unit) if unit else None
         row = opened.row_of(account_id)
         if row is not None and unit_id not in (None, row.unit):
-            raise InvalidArgument(f"The account {account} does not hold {unit}.")
+            raise InvalidArgument(f"Account {account} is not denominated in {unit}.")
         unit_id = unit_id if row is None else row.unit
         symbol = "" if unit_id is None else opened.book.symbol(unit_id)
         opened.book.accounts[name] = AccountEntry(account_id, symbol)
         opened.book.save(replace=replace)
-    options.report({"name": name, "account": account_id.hex()}, f"Noted {name}.")
+    options.report(
+        {"name": name, "account": account_id.hex()}, f"Added {name} to the address book."
+    )
 
 
 @app.command()
@@ -106,11 +116,20 @@ def introduce(
     options: Options,
     account: _Account,
     out: Annotated[
-        Path | None, typer.Option("--out", "-o", help="Default: ACCOUNT.introduction")
+        Path | None,
+        typer.Option(
+            "--out", "-o", help="Introduction file to write. Default: ACCOUNT.introduction"
+        ),
     ] = None,
-    url: Annotated[str, typer.Option(help="For an agent: where payers ask for its offers.")] = "",
+    url: Annotated[
+        str, typer.Option(help="URL where payers request offers. For relayers only.")
+    ] = "",
     name: Annotated[
-        str, typer.Option("--as", help="The name to suggest to payers, such as provider@north.")
+        str,
+        typer.Option(
+            "--as",
+            help="Name that payers are advised to use for the account, such as provider@north.",
+        ),
     ] = "",
 ) -> None:
     """Write a signed introduction file so that payers on other ledgers can pay you.
@@ -126,8 +145,10 @@ def introduce(
     try:
         write_text(path, made.text)
     except OSError as error:
-        raise CommandFailed(f"{path} cannot be written: {error.strerror}.") from error
-    summary = f"Written to {path}. Send it to payers, and the fingerprint by another way."
+        raise CommandFailed(f"Failed to write {path}: {error.strerror}.") from error
+    summary = (
+        f"Written to {path}. Send it to payers, and share the fingerprint over a separate channel."
+    )
     options.print(report_of(made, summary, file=str(path)))
 
 
@@ -186,9 +207,9 @@ def list_accounts(options: Options) -> None:
         ]
         data = [{"name": name} | _data(opened, row) for name, row in found]
     missing = len(names) - len(found)
-    note = f"; no key here can see the other {missing}" if missing else ""
+    note = (f"; no local key can read the other {missing}") if missing else ""
     if missing and options.key:
-        note = f"; this key cannot see the other {missing}"
+        note = f"; this key cannot read the other {missing}"
     options.report(
         {"accounts": data},
         f"{counted(len(found), 'account')}{note}.",
@@ -212,7 +233,7 @@ def unfreeze(options: Options, account: _Account) -> None:
     options.signed(receipt, f"Unfroze {account}.", account=account)
 
 
-_Reference = Annotated[str, typer.Option(help="The court's or authority's number of the order.")]
+_Reference = Annotated[str, typer.Option(help="Reference number of the court or regulatory order.")]
 
 
 @app.command()
@@ -245,8 +266,8 @@ def _row(opened: Session, account: AccountId) -> AccountRow:
     row = opened.client.accounts.get(account)
     if row is None:
         raise CommandFailed(
-            f"There is no account {account.hex()} that this key may see.",
-            advice="Check the id, and read with a key of its owner: -k NAME.",
+            f"Account {account.hex()} not found, or not visible to this key.",
+            advice="Check the ID, and use one of the owner's keys: -k NAME.",
         )
     return row
 

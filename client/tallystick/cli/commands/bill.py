@@ -29,7 +29,7 @@ from tallystick.statements.sync import compare
 from tallystick.texts.timestamps import in_zone, parse_zone
 from tallystick_ledger.ids import AccountId
 
-app = typer.Typer(help="Print what customers were charged in a month.")
+app = typer.Typer(help="Show customers' charges for a month.")
 
 _LAST = 1 << 16  # sorts after all numbered meters
 _Bills = dict[tuple[bytes, tuple[str, int]], Bill]
@@ -39,10 +39,13 @@ _Bills = dict[tuple[bytes, tuple[str, int]], Bill]
 def bill(
     options: Options,
     customer: Annotated[
-        str, typer.Argument(help="A customer, by name or account. Default: the totals of all.")
+        str, typer.Argument(help="Customer name or account. Default: totals for all customers.")
     ] = "",
     month: Annotated[
-        str, typer.Option(help="Such as 2026-12. Default: this month.", metavar="MONTH")
+        str,
+        typer.Option(
+            help="Billing month, such as 2026-12. Default: the current month.", metavar="MONTH"
+        ),
     ] = "",
     zone: ZoneOption = "UTC",
     rebuild: RebuildOption = False,
@@ -62,7 +65,8 @@ def bill(
         with projection(opened, accounts, rebuild=rebuild) as kept:
             if compare(opened.client, kept, accounts).differing:
                 raise CommandFailed(
-                    "The projection differs from the ledger.", advice="Read it again: --rebuild."
+                    "The local history cache does not match the ledger.",
+                    advice="Rebuild it with --rebuild.",
                 )
             payers: dict[bytes, bytes] = {}
             for each in accounts:
@@ -110,7 +114,7 @@ def _bounds(month: str) -> tuple[str, str]:
     try:
         first = date.fromisoformat(f"{month}-01")
     except ValueError as error:
-        raise InvalidArgument(f"{month!r} is not a month.", advice="Write 2026-12.") from error
+        raise InvalidArgument(f"Invalid month: {month!r}.", advice="Write 2026-12.") from error
     after = date(first.year + first.month // 12, first.month % 12 + 1, 1)
     return first.isoformat(), after.isoformat()
 

@@ -36,37 +36,50 @@ from tallystick_ledger.ids import CardId
 from tallystick_ledger.records import Flags, NameKind
 from tallystick_ledger.state_rows import CardRow, PriceLineRow
 
-_NOTICE_HELP: Final = "Seconds until the prices take effect; 60 or more."
+_NOTICE_HELP: Final = "Seconds until the price change takes effect. At least 60."
 
-app = typer.Typer(no_args_is_help=True, help="Publish and read rate cards.")
+app = typer.Typer(no_args_is_help=True, help="Publish, withdraw and show rate cards.")
 
 
 @app.command()
 def publish(
     options: Options,
     source: Annotated[str, typer.Option("--from", metavar="BOOK", help=BOOK_HELP)],
-    provider: Annotated[str, typer.Option(help="The provider, as the book names it, or you.")],
+    provider: Annotated[
+        str,
+        typer.Option(
+            help="Provider name in the price catalog, or your own name for your own price list."
+        ),
+    ],
     model: Annotated[
-        list[str] | None, typer.Option(help="Only this model; repeatable. Default: all.")
+        list[str] | None,
+        typer.Option(help="Model to publish prices for. Repeatable. Default: all models."),
     ] = None,
-    unit: Annotated[str, typer.Option(help="The unit of the prices: symbol or id.")] = "USD",
+    unit: Annotated[
+        str, typer.Option(help="Unit of the published prices, by symbol or ID.")
+    ] = "USD",
     rate: Annotated[
         str,
         typer.Option(
-            help="If the book has another unit: how much of yours equals one of the book's."
+            help="Exchange rate, if the catalog uses another unit: the amount of --unit per "
+            "catalog unit."
         ),
     ] = "",
     called: Annotated[
-        str, typer.Option("--as", help="Your name as a provider. Default: the book's.")
+        str,
+        typer.Option("--as", help="Provider name to sell under. Default: the name in the catalog."),
     ] = "",
     names_from: Annotated[
         list[str] | None,
-        typer.Option(help="Whose models, meters, tiers and regions to use; repeatable."),
+        typer.Option(
+            help="Principal whose registered model, meter, tier and region names to use. "
+            "Repeatable."
+        ),
     ] = None,
     supersedes: Annotated[
         str,
         typer.Option(
-            help="Your card that ends when this one begins. Default: the one that it replaces."
+            help="ID of your rate card that the new card replaces. Default: detected automatically."
         ),
     ] = "",
     seconds: Annotated[
@@ -74,10 +87,12 @@ def publish(
     ] = DEFAULT_NOTICE_S,
     later: Annotated[
         bool,
-        typer.Option("--later", help="Publish the book's later prices for these models, too."),
+        typer.Option(
+            "--later", help="Also publish the catalog's scheduled future prices for these models."
+        ),
     ] = False,
     doubtful: Annotated[
-        bool, typer.Option("--doubtful", help="Publish prices that look wrong, too.")
+        bool, typer.Option("--doubtful", help="Publish even if some prices look implausible.")
     ] = False,
     repair: RepairOption = False,
     free_zeros: FreeZerosOption = False,
@@ -144,7 +159,7 @@ def _report_published(
     summary = f"{cards} ({news}) with {lines:,} prices of {provider}; from {', '.join(dates)}."
     if beside:
         summary += (
-            " Buyers can choose between them and the cards that are still in force. To end one: "
+            " Buyers can choose between the new cards and those still in force. To withdraw one: "
             "tallystick card end CARD"
         )
     return Report(
@@ -169,7 +184,7 @@ def _report_published(
 @app.command()
 def end(
     options: Options,
-    card: Annotated[str, typer.Argument(help="Your card's id.")],
+    card: Annotated[str, typer.Argument(help="ID of the rate card to withdraw.")],
     seconds: Annotated[
         float, typer.Option("--in", min=0, max=MAX_SECONDS, help=_NOTICE_HELP)
     ] = DEFAULT_NOTICE_S,
@@ -182,7 +197,8 @@ def end(
         row = read_card(opened, card).row
         if row.owner != opened.client.signer.principal:
             raise InvalidArgument(
-                f"The card {card} is somebody else's.", advice="Name the key of its owner: -k."
+                f"Rate card {card} belongs to another principal.",
+                advice="Pass the owner's key with -k.",
             )
         ends_ns: int = row.superseded_from_ns
         if not ends_ns:
@@ -205,7 +221,9 @@ def end(
 @app.command(name="list")
 def list_cards(
     options: Options,
-    owner: Annotated[str, typer.Option(help="Only cards of this principal: name or id.")] = "",
+    owner: Annotated[
+        str, typer.Option(help="List only the cards of this principal, by name or ID.")
+    ] = "",
     every: Annotated[
         bool, typer.Option("--all", help="Include superseded cards and your drafts.")
     ] = False,
@@ -259,8 +277,8 @@ def _is_end(opened: Session, row: CardRow) -> bool:
 @app.command()
 def show(
     options: Options,
-    card: Annotated[str, typer.Argument(help="The card's id.")],
-    model: Annotated[str, typer.Option(help="Only the lines of this model.")] = "",
+    card: Annotated[str, typer.Argument(help="ID of the rate card.")],
+    model: Annotated[str, typer.Option(help="Show only the prices for this model.")] = "",
 ) -> None:
     """Show a rate card and its prices, per million metered units."""
     with options.session() as opened:
@@ -293,8 +311,8 @@ def read_card(opened: Session, card: str) -> ListedCard:
     listed = opened.client.cards.read(CardId(id_of("card", card)))
     if listed is None:
         raise CommandFailed(
-            f"There is no card {card} that this key may see.",
-            advice="`tallystick card list` has the published ones.",
+            f"Rate card {card} not found, or not visible to this key.",
+            advice="Run `tallystick card list` to see the published cards.",
         )
     return listed
 

@@ -51,28 +51,33 @@ from tallystick_ledger.limits import ID_BYTES, KEY_BYTES, SEED_BYTES
 from tallystick_ledger.results import Cause
 from tallystick_ledger.state_rows import ChannelRow
 
-app = typer.Typer(no_args_is_help=True, help="Deposit for vouchers; sign and redeem them.")
+app = typer.Typer(no_args_is_help=True, help="Open payment channels, and sign and redeem vouchers.")
 
-_Channel = Annotated[str, typer.Argument(help="The channel's id, as `channel open` printed it.")]
+_Channel = Annotated[str, typer.Argument(help="Channel ID, as printed by `channel open`.")]
 
 
 @app.command("open", cls=AmountCommand)
 def open_(
     options: AmountOptions,
-    payer: Annotated[str, typer.Argument(help="Your account that pays: name or id.")],
-    payee: Annotated[str, typer.Argument(help="The account that may redeem: name or id.")],
+    payer: Annotated[str, typer.Argument(help="Account that funds the deposit, by name or ID.")],
+    payee: Annotated[
+        str, typer.Argument(help="Account that can redeem the vouchers, by name or ID.")
+    ],
     amount: AmountArgument,
     seconds: Annotated[
         float,
         typer.Option(
             min=1,
             max=MAX_SECONDS,
-            help="How many seconds the payee can still redeem after the payer closes.",
+            help="Challenge period: seconds that the payee has to redeem after the payer closes "
+            "the channel.",
         ),
     ] = DEFAULT_CHALLENGE_S,
     key_of: Annotated[
         str,
-        typer.Option(help="Use the key of this channel, open or closed, instead of a new one."),
+        typer.Option(
+            help="ID of an open or closed channel whose key to reuse. Default: generate a new key."
+        ),
     ] = "",
     reference: ReferenceOption = "0",
     unique: UniqueOption = False,
@@ -145,7 +150,10 @@ def voucher(
     channel: _Channel,
     amount: AmountArgument,
     usage: Annotated[
-        Path | None, typer.Option(help="A file about the usage; the voucher includes its hash.")
+        Path | None,
+        typer.Option(
+            help="File describing the usage being paid for. Its hash is included in the voucher."
+        ),
     ] = None,
     channel_key: Annotated[
         Path | None,
@@ -173,7 +181,9 @@ def voucher(
 
 @app.command()
 def check(
-    voucher: Annotated[str, typer.Argument(help="What `channel voucher` printed.")],
+    voucher: Annotated[
+        str, typer.Argument(help="Voucher to verify, as printed by `channel voucher`.")
+    ],
     channel_key: Annotated[
         str, typer.Option(help="The channel's public key, 64 hexadecimal digits.")
     ],
@@ -184,8 +194,8 @@ def check(
     signed.verify(_public_key(channel_key))
     Report(
         _voucher_data(signed),
-        f"Signed: the channel {signed.channel.hex()} pays {signed.cumulative} steps in all. "
-        "`tallystick channel show` shows them in the channel's unit.",
+        f"Signed: the channel {signed.channel.hex()} pays {signed.cumulative} minor units in "
+        "total. Run `tallystick channel show` for amounts in the channel's unit.",
     ).print(as_json=as_json)
 
 
@@ -193,13 +203,16 @@ def check(
 def redeem(
     options: Options,
     vouchers: Annotated[
-        list[str], typer.Argument(help="Vouchers of any channels; `-` reads them from stdin.")
+        list[str],
+        typer.Argument(
+            help="Vouchers to redeem, from any channels. Use `-` to read them from stdin."
+        ),
     ],
 ) -> None:
     """Redeem vouchers as the payee. Only the latest voucher of each channel counts."""
     signed = [Voucher.from_hex(text) for text in _lines(vouchers)]
     if not signed:
-        raise InvalidArgument("There is no voucher.")
+        raise InvalidArgument("No vouchers were provided.")
     with options.session(sends=True, owner=_side_of(signed[0].channel, of_payer=False)) as opened:
         done = opened.client.channels.redeem_many(signed)
         if len(done) == 1 and (error := done[0].error) is not None:
@@ -262,8 +275,8 @@ def show(options: Options, channel: _Channel) -> None:
         (row,) = opened.client.channels.get([channel_id])
         if row is None:
             raise CommandFailed(
-                f"There is no channel {channel_id.hex()} that this key may see.",
-                advice="Check the id and -k; closed ones are forgotten after a while.",
+                f"Channel {channel_id.hex()} not found, or not visible to this key.",
+                advice="Check the ID and -k. Closed channels are eventually pruned.",
             )
         rest, paid = (
             opened.written_for(steps, row.payee_account) for steps in (row.rest, row.paid)
@@ -322,8 +335,8 @@ def _unit_of(opened: Session, channel: ChannelId, words: Sequence[str]) -> UnitI
                 return found.unit
     if not "".join(words).isdecimal():
         raise InvalidArgument(
-            f"The unit of the channel {channel.hex()} is not known here.",
-            advice="Check -k and that a node answers, or write the amount in smallest steps.",
+            f"Cannot determine the unit of channel {channel.hex()}.",
+            advice="Check -k and that a node is reachable, or give the amount in minor units.",
         )
     return None
 
@@ -380,7 +393,7 @@ def _raw(text: str, size: int, what: str) -> bytes:
     raw = bytes_of(text)
     if len(raw) != size:
         raise InvalidArgument(
-            f"{text!r} is not a {what}.", advice=f"It has {2 * size} hexadecimal digits."
+            f"Invalid {what}: {text!r}.", advice=f"Expected {2 * size} hexadecimal digits."
         )
     return raw
 
@@ -389,7 +402,7 @@ def _read(path: Path) -> bytes:
     try:
         return path.read_bytes()
     except OSError as error:
-        raise CommandFailed(f"{path} cannot be read: {error.strerror}.") from error
+        raise CommandFailed(f"Failed to read {path}: {error.strerror}.") from error
 
 
 def _lines(vouchers: list[str]) -> list[str]:
@@ -398,7 +411,7 @@ def _lines(vouchers: list[str]) -> list[str]:
     try:
         return decode_text(typer.get_binary_stream("stdin").read()).split()
     except SavedTextError as error:
-        raise InvalidArgument(f"Standard input cannot be read: {error}.") from error
+        raise InvalidArgument(f"Failed to read standard input: {error}.") from error
 
 
 def _voucher_data(signed: Voucher) -> dict[str, str]:

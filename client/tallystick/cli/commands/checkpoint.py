@@ -15,7 +15,7 @@ from tallystick_ledger.governance.members_file import History
 from tallystick_ledger.proofs.checkpoints import Endorsement
 from tallystick_ledger.proofs.notes import Note
 
-app = typer.Typer(help="Save a signed checkpoint and check the log against it.")
+app = typer.Typer(help="Save a signed checkpoint and verify the log against it.")
 
 
 @app.command()
@@ -23,7 +23,8 @@ def checkpoint(
     file: Annotated[
         Path,
         typer.Argument(
-            help="The file. A checkpoint that it already holds must be part of the log."
+            help="Checkpoint file to create or update. The log must extend any checkpoint "
+            "already in it."
         ),
     ],
     quorum: Annotated[
@@ -41,7 +42,9 @@ def checkpoint(
     """
     with session(profile) as opened:
         if opened.client.genesis is None:
-            raise ConfigurationError("The profile names no genesis, which has the nodes' keys.")
+            raise ConfigurationError(
+                "The profile has no genesis file, which is needed for the nodes' public keys."
+            )
         opened.client.proofs.members()
         before = _kept(file, opened.client.node_history)
         try:
@@ -58,7 +61,7 @@ def checkpoint(
     try:
         write_text(file, note.encode())
     except OSError as error:
-        raise CommandFailed(f"{file} cannot be written: {error.strerror}.") from error
+        raise CommandFailed(f"Failed to write {file}: {error.strerror}.") from error
     _report(file, endorsement, old_size).print(as_json=as_json)
 
 
@@ -81,7 +84,7 @@ def _report(file: Path, endorsement: Endorsement, old_size: int) -> Report:
         return Report(data, "Saved. Any later change to these envelopes will be detected.", facts)
     added = tree.size - old_size
     came = f"{added:,} envelope{'' if added == 1 else 's'}" if added else "nothing"
-    return Report(data, f"The log still contains the old checkpoint; {came} came since.", facts)
+    return Report(data, f"The log still contains the old checkpoint; {came} added since.", facts)
 
 
 def _kept(file: Path, history: History) -> Note | None:
@@ -96,11 +99,11 @@ def _kept(file: Path, history: History) -> Note | None:
     except FileNotFoundError:
         return None
     except OSError as error:
-        raise ConfigurationError(f"{file} cannot be read: {error.strerror}.") from error
+        raise ConfigurationError(f"Failed to read {file}: {error.strerror}.") from error
     except (ProofError, SavedTextError) as error:
         raise ConfigurationError(
-            f"{file} does not hold a checkpoint of this ledger: {error}.",
-            advice="Name another file.",
+            f"{file} is not a valid checkpoint of this ledger: {error}.",
+            advice="Use a different file.",
         ) from error
     return note
 
@@ -114,9 +117,10 @@ def _begun_anew(file: Path, error: LedgerRestored, note: Note) -> CommandFailed:
     for path, text in ((old, error.notes[0]), (decisions, error.decisions), (file, note.encode())):
         write_text(path, text)
     return CommandFailed(
-        f"{error.details} {file} has the new checkpoint now, {old} the old one, and {decisions} "
-        "the operators' decision.",
-        advice=f"To see what a receipt is still worth: tallystick verify --restored {decisions}",
+        f"{error.details} Saved the new checkpoint to {file}, the old one to {old}, and the "
+        f"operators' restore decision to {decisions}.",
+        advice="To check whether a receipt is still valid: tallystick verify --restored "
+        f"{decisions}",
     )
 
 
@@ -126,5 +130,6 @@ def _evidence(file: Path, error: LedgerForked) -> CommandFailed:
     for path, note in zip(paths, error.notes, strict=True):
         write_text(path, note)
     return CommandFailed(
-        f"{error.details} They are in {paths[0]} and {paths[1]}.", advice=error.advice
+        f"{error.details} Both checkpoints were saved: {paths[0]} and {paths[1]}.",
+        advice=error.advice,
     )

@@ -17,15 +17,17 @@ from tallystick_ledger.ids import ClaimId
 from tallystick_ledger.results import Cause
 from tallystick_ledger.state_rows import ClaimRow
 
-app = typer.Typer(no_args_is_help=True, help="List, pay or waive what a hold did not cover.")
+app = typer.Typer(no_args_is_help=True, help="List, pay or waive charges that exceeded a hold.")
 
-_Claim = Annotated[str, typer.Argument(help="The claim's id, which is that of its hold.")]
+_Claim = Annotated[
+    str, typer.Argument(help="Claim ID, which is the same as the ID of the hold it arose from.")
+]
 
 
 @app.command("list")
 def list_claims(
     options: Options,
-    every: Annotated[bool, typer.Option("--all", help="List paid and waived ones, too.")] = False,
+    every: Annotated[bool, typer.Option("--all", help="Include paid and waived claims.")] = False,
 ) -> None:
     """List the open claims in which you are the payer or the payee."""
     with options.session() as opened:
@@ -65,10 +67,14 @@ def pay(
     claim: _Claim,
     amount: Annotated[
         list[str] | None,
-        typer.Argument(help="As in 12.50 USD. Default: all that is left.", metavar="AMOUNT"),
+        typer.Argument(
+            help="Amount to pay, such as 12.50 USD. Default: the full outstanding amount.",
+            metavar="AMOUNT",
+        ),
     ] = None,
     account: Annotated[
-        str | None, typer.Option("--from", help="Your account that pays. Default: the claim's.")
+        str | None,
+        typer.Option("--from", help="Account to pay from. Default: the claim's payer account."),
     ] = None,
 ) -> None:
     """Pay a claim in full or in part, as its payer."""
@@ -121,6 +127,6 @@ def _row(opened: Session, claim: ClaimId) -> ClaimRow:
         if row.claim == claim:
             return row
     raise CommandFailed(
-        f"There is no claim {claim.hex()} that this key may see.",
-        advice="Check the id and -k; paid ones are forgotten after a while.",
+        f"Claim {claim.hex()} not found, or not visible to this key.",
+        advice="Check the ID and -k. Paid claims are eventually pruned.",
     )

@@ -35,17 +35,15 @@ from tallystick_ledger.records import CorrectionReason, Reprice, ServedUsage
 from tallystick_ledger.results import Cause
 from tallystick_ledger.state_rows import DisputeRow, DisputeStatus
 
-refund_app = typer.Typer(help="Return money that you were paid.")
+refund_app = typer.Typer(help="Refund a payment that you received.")
 reprice_app = typer.Typer(help="Recalculate a charge and refund the difference.")
-dispute_app = typer.Typer(
-    help="Ask for money back, or answer such a request.", no_args_is_help=True
-)
+dispute_app = typer.Typer(help="Dispute a payment, or respond to a dispute.", no_args_is_help=True)
 
 _S_PER_DAY = 86_400
 _Cited = Annotated[
     int,
     typer.Argument(
-        min=1, max=MAX_U64, help="Sequence number of the record that paid.", metavar="SEQUENCE"
+        min=1, max=MAX_U64, help="Sequence number of the original payment.", metavar="SEQUENCE"
     ),
 ]
 _Reason = Annotated[
@@ -71,7 +69,7 @@ def refund(
             cited, steps, _reason(reason), reference=reference, unique=unique
         )
         steps = read_back(opened.client, receipt).moved(Cause.REFUND) or steps
-        did = f"Gave back {_written(opened, steps, account)} of record {cited}"
+        did = f"Refunded {_written(opened, steps, account)} of record {cited}"
     options.posted(receipt, did, cited=cited, amount=str(steps))
 
 
@@ -81,23 +79,38 @@ def reprice(
     cited: _Cited,
     amount: Annotated[
         list[str] | None,
-        typer.Argument(help="With --used: what that costs by --card.", metavar="AMOUNT"),
+        typer.Argument(
+            help="Corrected amount of the charge, as priced by --card. Only with --used.",
+            metavar="AMOUNT",
+        ),
     ] = None,
     usage: Annotated[
         str,
-        typer.Option(help="The correct usage in total: input=2,output=38.", metavar="USAGE"),
+        typer.Option(help="Corrected total usage, such as input=2,output=38.", metavar="USAGE"),
     ] = "",
     card: Annotated[
-        str, typer.Option(help="Id of your card that has the right price. Default: the charge's.")
+        str,
+        typer.Option(
+            help="ID of your rate card with the correct prices. Default: the original charge's "
+            "card."
+        ),
     ] = "",
     model: Annotated[
-        str, typer.Option(help="The model's name, or its id. Default: the charge's.")
+        str, typer.Option(help="Model name or ID. Default: the original charge's model.")
     ] = "",
     used: Annotated[list[str] | None, USED_OPTION] = None,
     tier: Annotated[
-        str, typer.Option(help="The tier that was used; with --used its id. Default: the charge's.")
+        str,
+        typer.Option(
+            help="Service tier name, or its ID with --used. Default: the original charge's tier."
+        ),
     ] = "",
-    region: Annotated[str, typer.Option(help="The region that served it, likewise.")] = "",
+    region: Annotated[
+        str,
+        typer.Option(
+            help="Region name, or its ID with --used. Default: the original charge's region."
+        ),
+    ] = "",
 ) -> None:
     """Recalculate a charge and refund the difference, as its payee.
 
@@ -105,12 +118,13 @@ def reprice(
     """
     if bool(usage) == bool(used) or (usage and amount):
         raise InvalidArgument(
-            "Give the usage once, and no amount.",
-            advice="Write --usage input=2,output=38.",
+            "Pass exactly one of --usage and --used. AMOUNT is only allowed with --used.",
+            advice="Example: --usage input=2,output=38.",
         )
     if used and not (amount and card and model):
         raise InvalidArgument(
-            "--used needs AMOUNT, --card and --model.", advice="Or write --usage input=2,output=38."
+            "--used requires AMOUNT, --card and --model.",
+            advice="Alternatively, pass --usage, such as --usage input=2,output=38.",
         )
     with options.session(sends=True, owner=_side_of(cited, of_payee=True)) as opened:
         if used:
@@ -157,8 +171,9 @@ def _priced_again(
     card, model, tier, region = options
     if account is None:
         raise InvalidArgument(
-            f"Record {cited} did not pay an account of the address book that this key owns.",
-            advice="Add the account (tallystick account add NAME ID), or check -k and the number.",
+            f"Record {cited} is not a payment to any of this key's accounts in the address book.",
+            advice="Add the account (tallystick account add NAME ID), or check -k and the "
+            "sequence number.",
         )
     charge, before, at_ns = charge_at(opened, cited, account)
     bills = Bills(opened)
@@ -166,8 +181,9 @@ def _priced_again(
     priced = bills.priced(charge, at_ns)
     if priced is None:
         raise InvalidArgument(
-            f"The price of record {cited} cannot be read: a quote set it, or its hold is too old.",
-            advice="Name amount, card, model and meters by their ids: --used.",
+            f"Cannot look up the pricing of record {cited}: it was priced by a quote, or its hold "
+            "is too old.",
+            advice="Use --used, and pass the amount and the IDs of the card, model and meters.",
         )
     listed = read_card(opened, card) if card else priced.card
     name = listed.model(model or priced.card.text(priced.model))
@@ -184,7 +200,7 @@ def open_(
     reason: _Reason = "other",
     days: Annotated[
         float,
-        typer.Option(min=0.001, max=MAX_DAYS, help="How many days the payee has to answer."),
+        typer.Option(min=0.001, max=MAX_DAYS, help="Number of days the payee has to respond."),
     ] = 7.0,
 ) -> None:
     """Dispute all or part of a payment that you made. No funds move yet."""
@@ -206,11 +222,12 @@ def accept(options: AmountOptions, cited: _Cited, amount: AmountArgument) -> Non
         steps, account = _amount(opened, cited, amount, of_payee=True)
         if steps == 0:
             raise InvalidArgument(
-                "Accepting nothing is a rejection.", advice="Use: tallystick dispute reject."
+                "Cannot accept a dispute with an amount of zero.",
+                advice="To refund nothing, use: tallystick dispute reject.",
             )
         receipt = opened.client.disputes.answer(cited, steps)
         steps = read_back(opened.client, receipt).moved(Cause.DISPUTE) or steps
-        did = f"Gave back {_written(opened, steps, account)} of record {cited}"
+        did = f"Refunded {_written(opened, steps, account)} of record {cited}"
     options.posted(receipt, did, cited=cited, amount=str(steps))
 
 
@@ -226,7 +243,7 @@ def reject(options: Options, cited: _Cited) -> None:
 def list_disputes(
     options: Options,
     every: Annotated[
-        bool, typer.Option("--all", help="List answered and lapsed ones, too.")
+        bool, typer.Option("--all", help="Include resolved and lapsed disputes.")
     ] = False,
 ) -> None:
     """List the open disputes in which you are the payer or the payee."""
@@ -302,9 +319,10 @@ def _amount(
     parsed = opened.amount_in(words, unit, f"Record {cited} paid")
     if parsed.symbol and unit is None:
         raise InvalidArgument(
-            f"Record {cited} did not pay to or from an account of the address book that this key "
-            "can see. So its unit is not known.",
-            advice="Add the account (tallystick account add NAME ID), or check -k and the number.",
+            f"Cannot determine the unit of record {cited}: it involves no account in the address "
+            "book that this key can read.",
+            advice="Add the account (tallystick account add NAME ID), or check -k and the "
+            "sequence number.",
         )
     return parsed.steps, account
 
@@ -319,5 +337,5 @@ def _reason(text: str) -> CorrectionReason:
     except KeyError:
         names = ", ".join(reason.name.lower() for reason in CorrectionReason)
         raise InvalidArgument(
-            f"{text!r} is not a reason.", advice=f"Use one of: {names}."
+            f"Invalid reason: {text!r}.", advice=f"Use one of: {names}."
         ) from None

@@ -32,12 +32,15 @@ from tallystick_ledger.proofs.cross_ledger import check_crossing
 from tallystick_ledger.proofs.receipts import SignedReceipt
 from tallystick_ledger.records import Destination
 
-app = typer.Typer(help="Show what became of a payment to another ledger.")
+app = typer.Typer(help="Show the outcome of a cross-ledger payment.")
 
 _RATE_DIGITS: Final = 6
 _DAY_S: Final = 86_400
 _OutOption: TypeAlias = Annotated[
-    Path, typer.Option("--out", "-o", help="The directory for both receipts.")
+    Path,
+    typer.Option(
+        "--out", "-o", help="Directory in which to save the signed receipts from both ledgers."
+    ),
 ]
 
 
@@ -71,7 +74,10 @@ def transfer(
         begun = bridges.find(account, reference) if unique else None
         if begun is not None:
             _require_same(begun, payee, amount.steps, reference, spend=spend)
-            _note(options, f"Reference {reference} began this payment before; it is not repeated.")
+            _note(
+                options,
+                f"A payment with reference {reference} was already started; it is not repeated.",
+            )
         else:
             held_s = terms.held_days * _DAY_S if terms.held_days else limits.DEFAULT_MOST_HELD_S
             route, *_ = bridges.routes(
@@ -89,8 +95,9 @@ def transfer(
                 return
             if at_most is None and not spend and _is_disguised(opened, payee, route):
                 raise InvalidArgument(
-                    f"The payee's {payee.symbol} is dearer than yours: {offer.summary}",
-                    advice="Nothing was paid. If that is right, add --at-most with that total.",
+                    f"The payee's {payee.symbol} costs more than your unit with the same symbol: "
+                    f"{offer.summary}",
+                    advice="Nothing was paid. To accept this rate, pass the total as --at-most.",
                 )
             _confirm(options, opened, offer)
             # Do not pass `route=`: its offer may have expired during the confirmation prompt.
@@ -104,7 +111,7 @@ def transfer(
                 via=route.agent,
                 most_held_s=route.held_s,
             )
-            _note(options, f"Reserved as hold {begun.hold.hex()}; waiting for the agent.")
+            _note(options, f"Reserved as hold {begun.hold.hex()}; waiting for the relayer.")
         with _advising(payer):
             paid = bridges.outcome(begun, deadline_s=0 if terms.dry_run else terms.wait_s)
         report = _paid(opened, paid, None if terms.dry_run else out, name)
@@ -114,10 +121,17 @@ def transfer(
 @app.command()
 def outcome(
     options: Options,
-    account: Annotated[str, typer.Argument(help="Your account that paid: name or id.")],
-    hold: Annotated[str, typer.Argument(help="The payment's hold, as `transfer` printed it.")],
+    account: Annotated[
+        str, typer.Argument(help="Account that the payment was made from, by name or ID.")
+    ],
+    hold: Annotated[
+        str, typer.Argument(help="ID of the payment's hold, as printed by `transfer`.")
+    ],
     wait_s: Annotated[
-        int, typer.Option(min=0, max=MAX_SECONDS, help="How long to wait if it is under way.")
+        int,
+        typer.Option(
+            min=0, max=MAX_SECONDS, help="Seconds to wait if the payment is still in progress."
+        ),
     ] = 0,
     out: _OutOption = Path(),
 ) -> None:
@@ -135,7 +149,9 @@ def outcome(
 
 def _directory(out: Path) -> Path:
     if not out.is_dir():
-        raise InvalidArgument(f"{out} is no directory.", advice="Name one for the receipts.")
+        raise InvalidArgument(
+            f"Not a directory: {out}.", advice="Pass an existing directory for the receipts."
+        )
     return out
 
 
@@ -159,9 +175,9 @@ def _amounts(
     amount = parse_amount(" ".join(words), {**opened.book.exponents, **units}, example=payee.symbol)
     if amount.symbol not in units:
         raise InvalidArgument(
-            f"The payee holds {payee.symbol}; the amount has "
+            f"The payee's account is in {payee.symbol}, but the amount has "
             f"{amount.symbol or 'no unit, and the two ledgers may count in different steps'}.",
-            advice=f"Write it in {' or '.join(units)}.",
+            advice=f"Give the amount in {' or '.join(units)}.",
         )
     return amount, None if at_most is None else opened.amount([at_most], account).steps
 
@@ -190,7 +206,7 @@ def _offer(opened: Session, account: AccountId, payee: Introduction, route: Rout
         ("fee", opened.written_for(route.fee, account)),
         ("total", price),
         ("arrival", f"usually within {_span(route.arrival_ms / 1_000)}"),
-        ("on hold", f"at most {_span(route.held_s)}, if the agent does nothing"),
+        ("on hold", f"at most {_span(route.held_s)}, if the relayer does nothing"),
     ]
     data = {
         "agent": route.agent,
@@ -247,7 +263,7 @@ def _advising(account: str) -> Iterator[None]:
         yield
     except (PaymentUnderWay, PaymentUnproved) as error:
         command = f"tallystick outcome {for_shell(account)} {error.hold.hex()}"
-        error.advice = f"Do not pay again. Ask later: {command}"
+        error.advice = f"Do not pay again. Check later with: {command}"
         raise
 
 
@@ -298,5 +314,5 @@ def _written(path: Path, receipt: SignedReceipt) -> tuple[str | None, str]:
     try:
         write_text(path, receipt.encode())
     except OSError as error:
-        return None, f"; {path} cannot be written ({error.strerror}): see `tallystick outcome`"
+        return None, (f"; failed to write {path} ({error.strerror}): see `tallystick outcome`")
     return str(path), f", receipt in {path}"

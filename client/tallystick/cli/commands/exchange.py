@@ -18,16 +18,22 @@ from tallystick.off_ledger.exchange_quotes import ExchangeQuote
 from tallystick_ledger.records import Transfer
 from tallystick_ledger.results import Cause
 
-app = typer.Typer(help="Exchange one unit for another at a maker's quote.")
+app = typer.Typer(help="Exchange one unit for another at a market maker's quoted rate.")
 
 
 @app.command(cls=AmountCommand)
 def exchange(
     options: AmountOptions,
-    payer: Annotated[str, typer.Argument(help="Your account that pays the maker: name or id.")],
-    receiver: Annotated[str, typer.Argument(help="Your account that the maker pays: name or id.")],
+    payer: Annotated[
+        str, typer.Argument(help="Your account that pays the market maker, by name or ID.")
+    ],
+    receiver: Annotated[
+        str, typer.Argument(help="Your account that receives the other unit, by name or ID.")
+    ],
     amount: AmountArgument,
-    quote: Annotated[str, typer.Option(help="The quote, as `quote exchange` printed it.")],
+    quote: Annotated[
+        str, typer.Option(help="Signed exchange quote, as printed by `quote exchange`.")
+    ],
     reference: ReferenceOption = "0",
     unique: UniqueOption = False,
     idempotency_key: IdempotencyKeyOption = None,

@@ -49,7 +49,7 @@ from tallystick.texts.timestamps import LAST_NS, in_zone, start_of
 from tallystick_ledger.ids import AccountId, CardId, PrincipalId
 from tallystick_ledger.records import NameKind
 
-app = typer.Typer(help="Write postings, charges or an invoice's basis to files.")
+app = typer.Typer(help="Export postings, charges or invoice data to files.")
 
 
 class Format(StrEnum):
@@ -75,27 +75,33 @@ def export(
     kind: Annotated[
         Format,
         typer.Option(
-            "--format", help="Postings as csv or parquet, charges as focus, sums a day as invoice."
+            "--format",
+            help="Export format: csv or parquet for postings, focus for charges, invoice for "
+            "daily totals.",
         ),
     ],
-    out: Annotated[Path, typer.Option("--out", help="The directory to write to.")],
+    out: Annotated[Path, typer.Option("--out", help="Output directory.")],
     account: AccountsOption = None,
     principal: PrincipalOption = "",
     start: FromOption = "",
     end: ToOption = "",
     zone: ZoneOption = "UTC",
     service: Annotated[
-        str, typer.Option(help="ServiceName of FOCUS rows.")
+        str, typer.Option(help="Value of the ServiceName column in a FOCUS export.")
     ] = "AI inference and data",
     daily: Annotated[
-        bool, typer.Option("--daily", help="With focus: one row a day for charges of one kind.")
+        bool,
+        typer.Option(
+            "--daily",
+            help="Aggregate charges of the same kind into one row per day. For --format focus.",
+        ),
     ] = False,
     reader: Annotated[
         Reader,
         typer.Option(
             "--for",
-            help="What opens the CSV: excel needs a mark before names beyond ASCII, and semicolons "
-            "where numbers have a decimal comma.",
+            help="Program that will read the CSV. The Excel choices add a UTF-8 byte-order mark; "
+            "locales with a decimal comma also need semicolons.",
         ),
     ] = Reader.SPREADSHEET,
     overwrite: Annotated[
@@ -115,14 +121,14 @@ def export(
             compared = compare(opened.client, kept, accounts)
             if compared.differing:
                 raise CommandFailed(
-                    "The projection differs from the ledger; nothing was written.",
-                    advice="Read it again: --rebuild.",
+                    "The local history cache does not match the ledger; nothing was written.",
+                    advice="Rebuild it with --rebuild.",
                 )
             job = _Job(opened, kept, accounts, period, out, reader, overwrite=overwrite)
             try:
                 count, usage_count = job.write(kind, service, is_daily=daily)
             except OSError as error:
-                raise ConfigurationError(f"{out} cannot be written: {error}.") from error
+                raise ConfigurationError(f"Failed to write {out}: {error}.") from error
             why = job.why_no_charges() if kind is Format.FOCUS and not count else ""
     rows = f"{_ROWS.get(kind, 'posting')}{'' if count == 1 else 's'}"
     if usage_count:
@@ -198,8 +204,8 @@ class _Job:
             bounds = self.period.from_ns, self.period.to_ns
             if not all(map(self._is_between_days, bounds)) and self._has_others(path):
                 raise InvalidArgument(
-                    f"{path} has records outside this period, which would split a day.",
-                    advice="Export whole days, or name another directory: --out.",
+                    f"{path} has records outside this period; overwriting it would split a day.",
+                    advice="Export whole days, or choose another directory with --out.",
                 )
 
     def _is_between_days(self, at_ns: int) -> bool:
@@ -235,15 +241,15 @@ class _Job:
         earned = [each for each in postings if focus.is_earned(each)]
         if earned:
             return (
-                f" FOCUS is for who pays, and these accounts were paid ({len(earned)} charged): "
-                "export the payers' accounts, or use --format invoice."
+                f" FOCUS exports are for payers, but these accounts were paid ({len(earned)} "
+                "charged): export the payers' accounts, or use --format invoice."
             )
         if any(each.cause == "GRANT" for each in postings):
             return (
-                " What grants of these accounts paid is in the accounts of the grants: add "
+                " Charges paid by these accounts' grants are in the grant accounts: add "
                 "--principal."
             )
-        return " These accounts paid by transfers only, which do not say what they are for."
+        return " These accounts paid by transfers only, which carry no usage details."
 
 
 def _names(opened: Session, grants: Mapping[AccountId, str]) -> Names:

@@ -33,45 +33,66 @@ from tallystick_ledger.limits import RATIO_UNITS
 from tallystick_ledger.records import Grant
 
 grant_app = typer.Typer(
-    help="Set money aside to pay a share of a principal's usage.", no_args_is_help=True
+    help="Set aside funds to pay a share of another principal's usage.", no_args_is_help=True
 )
-list_app = typer.Typer(help="Register sets of ids.", no_args_is_help=True)
-relation_app = typer.Typer(help="Declare which principals are related.", no_args_is_help=True)
+list_app = typer.Typer(
+    help="Create lists of IDs that restrict what a grant pays for.", no_args_is_help=True
+)
+relation_app = typer.Typer(
+    help="Declare which principals are related parties.", no_args_is_help=True
+)
 
 _DAY_S = 86_400
-_Grant = Annotated[str, typer.Argument(help="The grant's id; `tallystick grant make` prints it.")]
-_Party = Annotated[str, typer.Argument(help="A principal, by name or id.")]
+_Grant = Annotated[str, typer.Argument(help="Grant ID, as printed by `tallystick grant make`.")]
+_Party = Annotated[str, typer.Argument(help="One of the two principals, by name or ID.")]
 
 
 @grant_app.command("make", cls=AmountCommand)
 def make(
     options: AmountOptions,
-    pool: Annotated[str, typer.Argument(help="Your account that the money comes from.")],
-    grantee: Annotated[str, typer.Argument(help="The principal whose usage it pays: name or id.")],
+    pool: Annotated[str, typer.Argument(help="Your account that funds the grant.")],
+    grantee: Annotated[
+        str, typer.Argument(help="Principal whose usage the grant pays for, by name or ID.")
+    ],
     amount: AmountArgument,
     days: Annotated[
-        float, typer.Option(min=0.001, max=MAX_DAYS, help="How many days it lasts.")
+        float, typer.Option(min=0.001, max=MAX_DAYS, help="Number of days until the grant expires.")
     ] = 30.0,
     ratio: Annotated[
-        str, typer.Option(help="The share of each charge that it pays, 0 to 1.")
+        str, typer.Option(help="Share of each charge that the grant pays, from 0 to 1.")
     ] = "1",
     cap: Annotated[
         str,
         typer.Option(
-            help="The most that it pays of one charge. Default: no cap.", metavar="AMOUNT"
+            help="Maximum that the grant pays per charge. Default: no cap.", metavar="AMOUNT"
         ),
     ] = "",
     priority: Annotated[
-        int, typer.Option(min=0, max=65_535, help="Grants with a lower number pay first.")
+        int,
+        typer.Option(
+            min=0, max=65_535, help="Priority of the grant. Grants with a lower number pay first."
+        ),
     ] = 0,
-    providers: Annotated[str, typer.Option(help="List of principals that it pays to.")] = "",
-    models: Annotated[str, typer.Option(help="List of models that it pays for.")] = "",
-    regions: Annotated[str, typer.Option(help="List of regions that it pays for.")] = "",
+    providers: Annotated[
+        str, typer.Option(help="ID of a list of the providers that the grant may pay.")
+    ] = "",
+    models: Annotated[
+        str, typer.Option(help="ID of a list of the models that the grant covers.")
+    ] = "",
+    regions: Annotated[
+        str, typer.Option(help="ID of a list of the regions that the grant covers.")
+    ] = "",
     registrar: Annotated[
-        str, typer.Option(help="The principal that declares who is related: name or id.")
+        str,
+        typer.Option(
+            help="Principal whose related-party declarations apply to the grant, by name or ID."
+        ),
     ] = "",
     exclusivity: Annotated[
-        str, typer.Option(help="A key that no other live grant to the grantee may have; hex.")
+        str,
+        typer.Option(
+            help="Exclusivity key, in hex. No two active grants to a grantee can have the same key."
+        ),
     ] = "",
     reference: ReferenceOption = "0",
     unique: UniqueOption = False,
@@ -150,7 +171,9 @@ def claw_back(options: Options, grant: _Grant) -> None:
 @grant_app.command("list")
 def list_grants(
     options: Options,
-    every: Annotated[bool, typer.Option("--all", help="List ended ones, too.")] = False,
+    every: Annotated[
+        bool, typer.Option("--all", help="Include expired and revoked grants.")
+    ] = False,
 ) -> None:
     """List the active grants in which you are the sponsor or the grantee."""
     with options.session() as opened:
@@ -195,14 +218,24 @@ def list_grants(
 def report(
     options: Options,
     grants: Annotated[
-        list[str] | None, typer.Argument(help="Grants, by id. Default: all of the sponsor's.")
+        list[str] | None,
+        typer.Argument(
+            help="IDs of the grants to report on. Default: all of the sponsor's grants."
+        ),
     ] = None,
     principal: Annotated[
-        str, typer.Option(help="The sponsor, by name or id. Default: the key's principal.")
+        str,
+        typer.Option(
+            help="Sponsor to report on, by name or ID. Default: the signing key's principal."
+        ),
     ] = "",
     account: Annotated[
         list[str] | None,
-        typer.Option("--account", "-a", help="Look for round trips there, too; repeatable."),
+        typer.Option(
+            "--account",
+            "-a",
+            help="Additional account to check for funds flowing back to a grantee. Repeatable.",
+        ),
     ] = None,
     rebuild: RebuildOption = False,
 ) -> None:
@@ -223,8 +256,8 @@ def report(
         _print_reports(opened, found, as_json=options.as_json)
         if not found.is_right:
             raise CommandFailed(
-                "The report does not add up.",
-                advice="Read it all from the ledger again: --rebuild.",
+                "The grant report does not reconcile with the ledger.",
+                advice="Rebuild the local history cache with --rebuild.",
             )
 
 
@@ -240,8 +273,10 @@ def _of_sponsor(
     for grant in wanted:
         if grant not in theirs:
             raise InvalidArgument(
-                f"This sponsor has no grant {grant.hex()}, or it ended some time ago.",
-                advice="`tallystick grant list --all` lists them; --principal names the sponsor.",
+                f"Grant {grant.hex()} not found for this sponsor. It may have ended and been "
+                "pruned.",
+                advice="Run `tallystick grant list --all` to see the grants, or select the "
+                "sponsor with --principal.",
             )
     return [theirs[grant] for grant in wanted] if wanted else list(theirs.values())
 
@@ -311,7 +346,10 @@ def _lists() -> None:
 @list_app.command("make")
 def make_list(
     options: Options,
-    ids: Annotated[list[str], typer.Argument(help="Ids of names, or principals by name or id.")],
+    ids: Annotated[
+        list[str],
+        typer.Argument(help="List members: IDs of registered names, or principals by name or ID."),
+    ],
 ) -> None:
     """Create a permanent list of 1 to 256 providers, models or regions for grants."""
     with options.session(sends=True) as opened:
@@ -358,5 +396,7 @@ def _ratio(text: str) -> Decimal:
     except InvalidOperation:
         ratio = Decimal("NaN")
     if not (ratio.is_finite() and 0 <= ratio <= 1):
-        raise InvalidArgument(f"{text!r} is not a ratio from 0 to 1.", advice="Write 0.4 for 40 %.")
+        raise InvalidArgument(
+            f"Invalid ratio: {text!r}. Expected a number from 0 to 1.", advice="Write 0.4 for 40 %."
+        )
     return ratio

@@ -45,7 +45,7 @@ from tallystick_ledger.ids import AccountId
 from tallystick_ledger.records import Kind
 from tallystick_ledger.results import Cause
 
-app = typer.Typer(help="List what touched an account.")
+app = typer.Typer(help="List an account's transaction history.")
 
 _TO_THE_MINUTE = "%Y-%m-%d %H:%M"
 _CHARGING = frozenset({Cause.CAPTURE, Cause.METER})
@@ -55,27 +55,41 @@ _RAW_COLUMNS = ("sequence>", "time", "kind", "result", "fields")
 @app.command()
 def history(
     options: Options,
-    account: Annotated[str, typer.Argument(help="An account, by name or id.")],
+    account: Annotated[str, typer.Argument(help="Account whose history to list, by name or ID.")],
     limit: Annotated[
-        int, typer.Option("--limit", "-n", min=1, help="The maximum number to list.")
+        int, typer.Option("--limit", "-n", min=1, help="Maximum number of records to list.")
     ] = 50,
-    oldest: Annotated[bool, typer.Option("--oldest", help="Oldest first.")] = False,
+    oldest: Annotated[
+        bool, typer.Option("--oldest", help="List the oldest records first.")
+    ] = False,
     kind: Annotated[
-        list[str] | None, typer.Option(help="Only this kind: TRANSFER, RESERVE, …; repeatable.")
+        list[str] | None,
+        typer.Option(help="Filter by record kind, such as TRANSFER or RESERVE. Repeatable."),
     ] = None,
-    outcome: Annotated[str, typer.Option(help="executed, refused or any.")] = "any",
-    code: Annotated[str, typer.Option(help="Only records refused with this code.")] = "",
+    outcome: Annotated[
+        str, typer.Option(help="Filter by outcome: executed, refused or any.")
+    ] = "any",
+    code: Annotated[
+        str, typer.Option(help="List only records that were rejected with this result code.")
+    ] = "",
     counterparty: Annotated[
-        str, typer.Option(help="Only records that also touched this account.")
+        str, typer.Option(help="List only records that also involve this account.")
     ] = "",
     reference: Annotated[
-        str | None, typer.Option(help="Only records with this reference, a number or a text.")
+        str | None,
+        typer.Option(help="List only records with this reference (a number or a string)."),
     ] = None,
     since: Annotated[
-        str, typer.Option(metavar="DATE", help="The start: 2026-12-01 or 2026-12-01T18:00.")
+        str,
+        typer.Option(
+            metavar="DATE", help="Start of the period, such as 2026-12-01 or 2026-12-01T18:00."
+        ),
     ] = "",
     until: Annotated[
-        str, typer.Option(metavar="DATE", help="The end; a day itself is not included.")
+        str,
+        typer.Option(
+            metavar="DATE", help="End of the period, exclusive: a date excludes that day."
+        ),
     ] = "",
     zone: ZoneOption = "UTC",
     follow: Annotated[
@@ -152,8 +166,8 @@ def _named(kinds: Any, name: str, what: str) -> Any:  # noqa: ANN401 - a member 
     except KeyError:
         known = [each.name for each in kinds]
         near = did_you_mean(name, known) or "."
-        advice = f"There are {', '.join(known)}."
-        raise InvalidArgument(f"There is no {what} {name!r}{near}", advice=advice) from None
+        advice = f"Expected one of: {', '.join(known)}."
+        raise InvalidArgument(f"Unknown {what} {name!r}{near}", advice=advice) from None
 
 
 def entry_data(record: HistoryRecord) -> dict[str, Any]:

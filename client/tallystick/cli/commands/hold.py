@@ -49,10 +49,10 @@ from tallystick_ledger.ids import NO_ID, AccountId, Amount, ClaimId, HoldId, Man
 from tallystick_ledger.limits import MAX_U64
 from tallystick_ledger.state_rows import DestinationRow, HoldRow
 
-reserve_app = typer.Typer(help="Hold money for a payee.")
-extend_app = typer.Typer(help="Add money or time to a hold.")
-capture_app = typer.Typer(help="Take money from a hold. For the payee.")
-release_app = typer.Typer(help="End a hold and free the rest of it. For the payee.")
+reserve_app = typer.Typer(help="Place a hold on funds for a payee.")
+extend_app = typer.Typer(help="Increase a hold or extend its expiry.")
+capture_app = typer.Typer(help="Capture funds from a hold, as its payee.")
+release_app = typer.Typer(help="Release a hold's remaining funds, as its payee.")
 list_app = typer.Typer(no_args_is_help=True, help="List the open holds of an account.")
 
 _NS_PER_S = 1_000_000_000
@@ -88,7 +88,7 @@ class _Bound:
         if card or self.model:
             return self.by_card(read_card(opened, card))
         if self.overrun is not records.Overrun.REJECT:
-            raise InvalidArgument("Only a hold with --card or --quote has an overrun.")
+            raise InvalidArgument("--overrun requires --card or --quote.")
         return None
 
     def by_card(self, card: ListedCard) -> records.CardTerms:
@@ -115,24 +115,29 @@ class _Bound:
 
 
 _Model = Annotated[
-    str, typer.Option(help="With --card: the model's name on the card. With --quote: its id.")
+    str,
+    typer.Option(
+        help="Model that the hold pays for: its name with --card, or its ID with --quote."
+    ),
 ]
 _Tiers = Annotated[
     list[str] | None,
-    typer.Option(help="A service tier that may be used, named as --model. Repeatable."),
+    typer.Option(
+        help="Allowed service tier: its name with --card, or its ID with --quote. Repeatable."
+    ),
 ]
 _Regions = Annotated[
     list[str] | None,
-    typer.Option(help="A region that may serve it, named as --model. Repeatable."),
+    typer.Option(help="Allowed region: its name with --card, or its ID with --quote. Repeatable."),
 ]
-_Hold = Annotated[str, typer.Argument(help="The hold's id, as `tallystick reserve` printed it.")]
+_Hold = Annotated[str, typer.Argument(help="Hold ID, as printed by `tallystick reserve`.")]
 _Delivered = Annotated[
     int,
     typer.Option(
         min=0,
         max=MAX_U64,
-        help="For a hold with a destination: the sequence number of the transfer that paid it on "
-        "the other ledger. Ends the hold.",
+        help="For a cross-ledger hold: sequence number of the transfer that paid the payee on "
+        "the other ledger. Implies --final.",
     ),
 ]
 _Reason = Annotated[
@@ -140,7 +145,7 @@ _Reason = Annotated[
     typer.Option(
         min=0,
         max=65_535,
-        help="Why, for the payer's history: "
+        help="Reason code shown in the payer's history: "
         + ", ".join(f"{each.value} {each.name}" for each in records.ReturnReason if each),
     ),
 ]
@@ -149,32 +154,47 @@ _Reason = Annotated[
 @reserve_app.command(cls=AmountCommand)
 def reserve(
     options: AmountOptions,
-    payer: Annotated[str, typer.Argument(help="The account that pays: name or id.")],
-    payee: Annotated[str, typer.Argument(help="The account that may capture: name or id.")],
+    payer: Annotated[str, typer.Argument(help="Account to hold the funds on, by name or ID.")],
+    payee: Annotated[
+        str, typer.Argument(help="Account that can capture the funds, by name or ID.")
+    ],
     amount: AmountArgument,
     seconds: Annotated[
-        float, typer.Option(min=1, max=MAX_SECONDS, help="The hold ends after this many seconds.")
+        float, typer.Option(min=1, max=MAX_SECONDS, help="Seconds until the hold expires.")
     ] = 60.0,
     reference: ReferenceOption = "0",
     unique: UniqueOption = False,
     idempotency_key: IdempotencyKeyOption = None,
-    card: Annotated[str, typer.Option(help="The rate card that prices the hold.")] = "",
-    quote: Annotated[str, typer.Option(help="A signed quote that prices it, not a card.")] = "",
+    card: Annotated[str, typer.Option(help="ID of the rate card that prices the hold.")] = "",
+    quote: Annotated[
+        str, typer.Option(help="Signed quote that prices the hold, instead of a rate card.")
+    ] = "",
     model: _Model = "",
     tier: _Tiers = None,
     region: _Regions = None,
     end_user: Annotated[
-        str, typer.Option(help="With a price: a salted tag of the end user, 32 hex digits.")
+        str,
+        typer.Option(
+            help="Salted tag that identifies the end user, as 32 hex digits. Requires --card or "
+            "--quote."
+        ),
     ] = "",
     overrun: Annotated[
-        Overrun, typer.Option(help="With a price: what happens to a charge above AMOUNT.")
+        Overrun,
+        typer.Option(help="How to handle charges that exceed AMOUNT. Requires --card or --quote."),
     ] = Overrun.REJECT,
     debt_limit: Annotated[
         str,
-        typer.Option(help="With --overrun debt: how much above AMOUNT.", metavar="AMOUNT"),
+        typer.Option(
+            help="Maximum debt allowed beyond AMOUNT. Requires --overrun debt.", metavar="AMOUNT"
+        ),
     ] = "",
     mandate: Annotated[
-        str, typer.Option(help="With a price: id of the mandate, if the payee signs.")
+        str,
+        typer.Option(
+            help="ID of the mandate that lets the payee place this hold. Requires --card or "
+            "--quote."
+        ),
     ] = "",
 ) -> None:
     """Place a hold of AMOUNT on an account, for the payee to capture later.
@@ -183,7 +203,9 @@ def reserve(
     """
     reference, unique = resolve_idempotency_key(idempotency_key, reference, unique)
     if card and quote:
-        raise InvalidArgument("A hold has one price list.", advice="Give --card or --quote.")
+        raise InvalidArgument(
+            "--card and --quote are mutually exclusive.", advice="Pass only one of them."
+        )
     quoted = Quote.from_hex(quote) if quote else None
     with options.session(sends=True, owner=payee if mandate else payer) as opened:
         debit, credit = opened.book.account(payer), opened.book.account(payee)
@@ -241,16 +263,19 @@ def extend(
     amount: Annotated[
         list[str] | None,
         typer.Argument(
-            help="How much to add, as in 12.50 USD. Leave it out to add only time.",
+            help="Amount to add to the hold, such as 12.50 USD. Omit it to extend only the expiry.",
             metavar="AMOUNT",
         ),
     ] = None,
     seconds: Annotated[
         float | None,
-        typer.Option(min=1, max=MAX_SECONDS, help="The hold ends this many seconds from now."),
+        typer.Option(min=1, max=MAX_SECONDS, help="New expiry of the hold, in seconds from now."),
     ] = None,
     under_mandate: Annotated[
-        bool, typer.Option("--under-mandate", help="The payee signs, who made it under a mandate.")
+        bool,
+        typer.Option(
+            "--under-mandate", help="Sign as the payee, for a hold that was placed under a mandate."
+        ),
     ] = False,
 ) -> None:
     """Increase a hold by AMOUNT, extend its expiry, or both, as its payer."""
@@ -280,7 +305,8 @@ def capture(
     amount: Annotated[
         list[str] | None,
         typer.Argument(
-            help="The sum so far, as in 12.50 USD. Leave it out with --usage or --answer.",
+            help="Cumulative amount to capture, such as 12.50 USD. Omit it with --usage or "
+            "--answer.",
             metavar="AMOUNT",
         ),
     ] = None,
@@ -290,12 +316,14 @@ def capture(
     nulls: NullsOption = False,
     free: FreeOption = None,
     tier: Annotated[
-        str, typer.Option(help="The service tier that was used; with --used, its id.")
+        str, typer.Option(help="Service tier that was used: its name, or its ID with --used.")
     ] = "",
     region: Annotated[
-        str, typer.Option(help="The region that served it; with --used, its id.")
+        str, typer.Option(help="Region that served the request: its name, or its ID with --used.")
     ] = "",
-    final: Annotated[bool, typer.Option("--final", help="End the hold and free the rest.")] = False,
+    final: Annotated[
+        bool, typer.Option("--final", help="Close the hold and release the remaining funds.")
+    ] = False,
     delivered: _Delivered = 0,
 ) -> None:
     """Charge a hold for the cumulative total so far, including earlier captures.
@@ -306,10 +334,12 @@ def capture(
     """
     hold_id = _hold_id(hold)
     if used and not amount:
-        raise InvalidArgument("--used needs an amount.", advice="Write what the usage costs.")
+        raise InvalidArgument(
+            "--used requires AMOUNT.", advice="Pass the cost of the usage as AMOUNT."
+        )
     served = read_served(used, tier, region) if used else None
     if bool(amount) == (bool(usage) or answer is not None):
-        raise InvalidArgument("Give an amount, or --usage, or --answer.")
+        raise InvalidArgument("Pass exactly one of AMOUNT, --usage and --answer.")
     notes: list[str] = []
     with options.session(sends=True, owner=_side_of(hold_id, of_payer=False)) as opened:
         row = _row(opened, hold_id)
@@ -398,7 +428,8 @@ def _holds() -> None:
 
 @list_app.command("list")
 def list_holds(
-    options: Options, account: Annotated[str, typer.Argument(help="The account, by name or id.")]
+    options: Options,
+    account: Annotated[str, typer.Argument(help="Account whose holds to list, by name or ID.")],
 ) -> None:
     """List the open holds in which an account is the payer or payee, oldest first."""
     with options.session(owner=account) as opened:
@@ -406,7 +437,9 @@ def list_holds(
         try:
             rows = opened.client.holds.list_open(account_id)
         except LookupError as error:
-            raise CommandFailed(f"{error}.", advice="Read with a key of its owner: -k.") from error
+            raise CommandFailed(
+                f"{error}.", advice="Pass a key of the account's owner with -k."
+            ) from error
         now_ns = time.time_ns()
         table = [
             (
@@ -463,7 +496,9 @@ def _destination(opened: Session, row: HoldRow) -> records.Destination:
     """Returns a hold's cross-ledger destination, or raises `InvalidArgument`."""
     destination = _destinations(opened, [row]).get(row.hold)
     if destination is None:
-        raise InvalidArgument("This hold has no destination.", advice="Leave --delivered out.")
+        raise InvalidArgument(
+            "This hold has no cross-ledger destination.", advice="Omit --delivered."
+        )
     return destination
 
 
@@ -502,8 +537,8 @@ def _row(opened: Session, hold: HoldId) -> HoldRow:
     (row,) = opened.client.holds.get([hold])
     if row is None:
         raise CommandFailed(
-            f"There is no hold {hold.hex()} that this key may see.",
-            advice="Check the id and -k; ended holds are forgotten after a while.",
+            f"Hold {hold.hex()} not found, or not visible to this key.",
+            advice="Check the ID and -k. Closed holds are eventually pruned.",
         )
     return row
 
@@ -530,5 +565,7 @@ def _debt_limit(
     opened: Session, overrun: Overrun, text: str, amount: ParsedAmount, debit: AccountId
 ) -> int:
     if (overrun is Overrun.DEBT) != bool(text):
-        raise InvalidArgument("--overrun debt and --debt-limit go together.", advice="Give both.")
+        raise InvalidArgument(
+            "--overrun debt and --debt-limit must be used together.", advice="Pass both or neither."
+        )
     return opened.amount_beside("--debt-limit", text, amount, debit).steps if text else 0

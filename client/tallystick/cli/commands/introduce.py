@@ -15,7 +15,7 @@ from tallystick.cross_ledger.introductions import Introduction
 from tallystick.errors import InvalidArgument
 from tallystick.texts.text_files import read_text
 
-app = typer.Typer(help="Add a payee on another ledger, or an agent, to the address book.")
+app = typer.Typer(help="Add a payee on another ledger, or a relayer, to the address book.")
 
 
 @app.command()
@@ -23,13 +23,17 @@ def introduce(
     options: Options,
     file: Annotated[
         Path | None,
-        typer.Argument(help="From `tallystick account introduce`. Without it: list who is known."),
+        typer.Argument(
+            help="Introduction file from `tallystick account introduce`. Omit it to list known "
+            "payees and relayers."
+        ),
     ] = None,
     name: Annotated[
         str,
         typer.Option(
             "--as",
-            help="swift for an agent; provider@north for a payee, whose file suggests a default.",
+            help="Name in the address book: such as swift for a relayer, or provider@north for a "
+            "payee. Default for payees: the name in the file.",
         ),
     ] = "",
     replace: ReplaceOption = False,
@@ -42,14 +46,14 @@ def introduce(
     with options.session() as opened:
         if file is None:
             if name or replace:
-                raise InvalidArgument("Name the file with the introduction.")
+                raise InvalidArgument("Missing introduction file: --as and --replace require one.")
             options.print(_listing(RemoteAddressBook(opened.directory)))
             return
         text = read_text(file, max_bytes=limits.MAX_INTRODUCTION_BYTES, error_type=InvalidArgument)
         read = Introduction.parse(text)
         name = opened.client.bridges.introduce(read, name, replace=replace)
-    role = "" if "@" in name else " as an agent, which you trust with the money that it carries"
-    summary = f"Noted {name}{role}. Compare the fingerprint with its owner's before you pay."
+    role = "" if "@" in name else (" as a relayer, which you trust with the funds that it forwards")
+    summary = f"Added {name}{role}. Compare the fingerprint with its owner's before you pay."
     options.print(report_of(read, summary, name=name))
 
 

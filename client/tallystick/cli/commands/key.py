@@ -35,7 +35,7 @@ from tallystick_ledger.records import Scope
 from tallystick_ledger.state_rows import KeyRow, KeyStatus
 
 app = typer.Typer(
-    no_args_is_help=True, help="Make, add, revoke, delegate, kill and recover signing keys."
+    no_args_is_help=True, help="Create, add, revoke, delegate and recover signing keys."
 )
 
 _NS_PER_S = 1_000_000_000
@@ -43,12 +43,18 @@ _NS_PER_DAY = 24 * 60 * 60 * _NS_PER_S
 
 _KeyFile = Annotated[
     Path | None,
-    typer.Option(help="Created if it does not exist. Default: keys/NAME.key by the profile."),
+    typer.Option(
+        help="Key file to use, created if missing. Default: keys/NAME.key next to the profile."
+    ),
 ]
-_Key = Annotated[str, typer.Argument(help="A SPEND key: its name, or 64 hexadecimal digits.")]
+_Key = Annotated[
+    str, typer.Argument(help="SPEND key, by name or as a public key of 64 hex digits.")
+]
 _Days = Annotated[
     float | None,
-    typer.Option(min=0, max=MAX_DAYS, help="How many days it is valid. Default: until revoked."),
+    typer.Option(
+        min=0, max=MAX_DAYS, help="Number of days the key is valid. Default: until revoked."
+    ),
 ]
 
 
@@ -68,8 +74,10 @@ class KeyScope(StrEnum):
 
 @app.command()
 def new(
-    path: Annotated[Path, typer.Argument(help="The file to create, such as alice.key.")],
-    name: Annotated[str, typer.Option(help="A name for people. Default: the file's name.")] = "",
+    path: Annotated[Path, typer.Argument(help="Key file to create, such as alice.key.")],
+    name: Annotated[
+        str, typer.Option(help="Display name for the key. Default: the file name.")
+    ] = "",
     as_json: JsonOption = False,
 ) -> None:
     """Generate a key pair and save it to a file that only you can read."""
@@ -80,7 +88,7 @@ def new(
 
 @app.command()
 def show(
-    path: Annotated[Path, typer.Argument(help="A key file, or NAME for keys/NAME.key.")],
+    path: Annotated[Path, typer.Argument(help="Path of a key file, or NAME for keys/NAME.key.")],
     profile: ProfileOption = None,
     as_json: JsonOption = False,
 ) -> None:
@@ -120,10 +128,10 @@ def list_keys(profile: ProfileOption = None, as_json: JsonOption = False) -> Non
 def registered(
     options: Options,
     principal: Annotated[
-        str, typer.Argument(help="A principal, by name or id. Default: your own.")
+        str, typer.Argument(help="Principal whose keys to list, by name or ID. Default: your own.")
     ] = "",
     at: Annotated[
-        int | None, typer.Option(min=0, help="As of the record with this number.")
+        int | None, typer.Option(min=0, help="List the keys as of this record sequence number.")
     ] = None,
 ) -> None:
     """List a principal's keys as registered on the ledger.
@@ -160,8 +168,10 @@ def registered(
 @app.command()
 def add(
     options: Options,
-    name: Annotated[str, typer.Argument(help="A name for the key, such as agent.")],
-    scope: Annotated[KeyScope, typer.Option(help="What the key may sign or see.")],
+    name: Annotated[str, typer.Argument(help="Name for the new key, such as agent.")],
+    scope: Annotated[
+        KeyScope, typer.Option(help="Scope of the key, which determines what it can sign or read.")
+    ],
     days: _Days = None,
     key_file: _KeyFile = None,
 ) -> None:
@@ -198,9 +208,14 @@ def add(
 @app.command()
 def revoke(
     options: Options,
-    which: Annotated[str, typer.Argument(help="A key: its name, or 64 hexadecimal digits.")],
+    which: Annotated[
+        str, typer.Argument(help="Key to revoke, by name or as a public key of 64 hex digits.")
+    ],
     principal: Annotated[
-        str, typer.Option(help="The other operator, if operators revoke its key.")
+        str,
+        typer.Option(
+            help="Operator that owns the key, when operators revoke another operator's key."
+        ),
     ] = "",
 ) -> None:
     """Revoke a key and any keys that replaced it.
@@ -220,7 +235,10 @@ def delegate(
     options: Options,
     agent: _Key,
     under: Annotated[
-        str, typer.Option(help="The SPEND key above it. Default: it stands alone.")
+        str,
+        typer.Option(
+            help="Parent SPEND key. Default: none, which detaches the key from its parent."
+        ),
     ] = "",
 ) -> None:
     """Place a SPEND key under a parent key, so that its spending counts for both.
@@ -257,11 +275,14 @@ def kill(options: Options, agent: _Key) -> None:
 @app.command()
 def recover(
     options: Options,
-    name: Annotated[str, typer.Argument(help="A name for the new OWNER key, such as alice-2.")],
+    name: Annotated[str, typer.Argument(help="Name for the new OWNER key, such as alice-2.")],
     days: Annotated[
         float,
         typer.Option(
-            min=0, max=MAX_DAYS, help="How many days an OWNER key can veto it, from 3 to 30."
+            min=0,
+            max=MAX_DAYS,
+            help="Veto period in days, from 3 to 30, during which an OWNER key can cancel the "
+            "recovery.",
         ),
     ] = MIN_RECOVERY_NS / _NS_PER_DAY,
     key_file: _KeyFile = None,
@@ -295,7 +316,7 @@ def recover(
 def recovery(
     options: Options,
     principal: Annotated[
-        str, typer.Option(help="A principal, by name or id. Default: your own.")
+        str, typer.Option(help="Principal to check, by name or ID. Default: your own.")
     ] = "",
 ) -> None:
     """Show a pending key recovery: the new OWNER key and when it takes effect."""
@@ -308,7 +329,7 @@ def recovery(
     data = fields_of(row, "principal public_key=key recovery_key begun_at due_ns")
     options.report(
         {"recovery": data},
-        f"A new key replaces the OWNER keys at {moment(row.due_ns)}; `key veto` ends that.",
+        f"A new key replaces the OWNER keys at {moment(row.due_ns)}; cancel it with `key veto`.",
         [("new key", row.key.hex()), ("begun by", row.recovery_key.hex())],
     )
 
@@ -318,7 +339,10 @@ def veto(
     options: Options,
     which: Annotated[
         str,
-        typer.Argument(help="The announced key: name or digits. Default: that of `key recovery`."),
+        typer.Argument(
+            help="New key announced by the recovery, by name or in hex. Default: the one that "
+            "`key recovery` shows."
+        ),
     ] = "",
 ) -> None:
     """Cancel a pending key recovery and revoke the key that started it.
@@ -331,7 +355,9 @@ def veto(
         else:
             row = opened.client.keys.pending_recovery(opened.client.signer.principal)
             if row is None:
-                raise InvalidArgument("No recovery is pending.", advice="There is nothing to veto.")
+                raise InvalidArgument(
+                    "No key recovery is pending.", advice="There is nothing to veto."
+                )
             announced = row.key
         receipt = opened.client.keys.veto(announced)
     options.signed(receipt, "Ended the recovery and revoked the key that began it.", key=announced)
@@ -368,5 +394,5 @@ def _report(path: Path, key_file: KeyFile, state: str) -> Report:
             "principal": principal,
         },
         f"{path} {state}.",
-        [("public key", public_key), ("principal", principal or "this file does not say")],
+        [("public key", public_key), ("principal", principal or "not recorded in this file")],
     )

@@ -22,10 +22,16 @@ from tallystick_ledger.limits import ID_BYTES
 from tallystick_ledger.records import Limit, LimitTarget, LimitWindow
 from tallystick_ledger.state_rows import LimitRow, ZoneRow
 
-app = typer.Typer(no_args_is_help=True, help="Limit what keys and accounts spend.")
+app = typer.Typer(
+    no_args_is_help=True, help="Set spending limits on keys, accounts and principals."
+)
 
 _KeyOf = Annotated[
-    str, typer.Option("--of-key", help="A SPEND or METER key: its name, or 64 hexadecimal digits.")
+    str,
+    typer.Option(
+        "--of-key",
+        help="SPEND or METER key that the limit applies to, by name or as 64 hex digits.",
+    ),
 ]
 _PER = {
     LimitWindow.DAY: "a day",
@@ -34,12 +40,16 @@ _PER = {
     LimitWindow.HELD: "at a time",
 }
 _CALENDAR_WINDOWS = (LimitWindow.DAY, LimitWindow.MONTH)
-_Account = Annotated[str, typer.Option("--of-account", help="An account, by name or id.")]
-_Principal = Annotated[str, typer.Option("--of-principal", help="A principal, by name or id.")]
-_Payee = Annotated[
-    str, typer.Option("--payee", help="With --of-account: limit what this payee has on hold.")
+_Account = Annotated[
+    str, typer.Option("--of-account", help="Account that the limit applies to, by name or ID.")
 ]
-_Window = Annotated[str, typer.Option(help="The period of the limit: day, month or total.")]
+_Principal = Annotated[
+    str, typer.Option("--of-principal", help="Principal that the limit applies to, by name or ID.")
+]
+_Payee = Annotated[
+    str, typer.Option("--payee", help="Payee account whose holds on --of-account are limited.")
+]
+_Window = Annotated[str, typer.Option(help="Period of the limit: day, month or total.")]
 
 
 @app.command("set", cls=AmountCommand)
@@ -51,7 +61,9 @@ def set_(
     of_principal: _Principal = "",
     payee: _Payee = "",
     window: _Window = "day",
-    zone: Annotated[str, typer.Option(help="The time zone of the days and months.")] = UTC_ZONE,
+    zone: Annotated[
+        str, typer.Option(help="Time zone in which daily and monthly limits reset.")
+    ] = UTC_ZONE,
 ) -> None:
     """Set or change a spending limit on a key, an account or a principal.
 
@@ -72,7 +84,7 @@ def set_(
 @app.command()
 def end(
     options: Options,
-    unit: Annotated[str, typer.Argument(help="The unit, by symbol or id.")],
+    unit: Annotated[str, typer.Argument(help="Unit of the limit to remove, by symbol or ID.")],
     of_key: _KeyOf = "",
     of_account: _Account = "",
     of_principal: _Principal = "",
@@ -90,7 +102,7 @@ def end(
 def list_limits(
     options: Options,
     principal: Annotated[
-        str, typer.Option(help="A principal, by name or id. Default: your own.")
+        str, typer.Option(help="Principal whose limits to list, by name or ID. Default: your own.")
     ] = "",
 ) -> None:
     """List the spending limits of a principal, its keys and accounts, with usage."""
@@ -152,8 +164,9 @@ def _limit_of(
     given = [text for text in (of_key, of_account, of_principal) if text]
     if len(given) != 1 or (payee and not of_account):
         raise InvalidArgument(
-            "A limit is for one key, account or principal.",
-            advice="Give one of --of-key, --of-account (with or without --payee), --of-principal.",
+            "A limit must apply to exactly one key, account or principal.",
+            advice="Pass one of --of-key, --of-account (optionally with --payee) or "
+            "--of-principal.",
         )
     if of_key:
         return LimitOf.key(keyring.key_named(opened.directory, of_key))
@@ -168,7 +181,9 @@ def _window(of: LimitOf, window: str) -> LimitWindow:
         return LimitWindow.HELD
     known = {each.name.lower(): each for each in LimitWindow if each is not LimitWindow.HELD}
     if window not in known:
-        raise InvalidArgument(f"{window!r} is not a window.", advice=f"Use {', '.join(known)}.")
+        raise InvalidArgument(
+            f"Invalid limit window: {window!r}.", advice=f"Use {', '.join(known)}."
+        )
     return known[window]
 
 

@@ -28,7 +28,7 @@ from tallystick.texts.escaping import for_shell
 from tallystick.texts.timestamps import parse_instant
 from tallystick_ledger.ids import PrincipalId, TimestampNs
 
-app = typer.Typer(help="List what is offered; compare by the price of a usage.")
+app = typer.Typer(help="List sellers' offers and compare their prices for a given usage.")
 
 
 @app.command()
@@ -38,18 +38,29 @@ def market(
     answer: AnswerOption = None,
     nulls: NullsOption = False,
     free: FreeOption = None,
-    model: Annotated[list[str] | None, typer.Option(help="Only this model; repeatable.")] = None,
+    model: Annotated[
+        list[str] | None, typer.Option(help="List only offers for this model. Repeatable.")
+    ] = None,
     provider: Annotated[
         list[str] | None,
-        typer.Option(help="Only this provider: its name, or its principal; repeatable."),
+        typer.Option(
+            help="List only offers from this provider, by provider name or principal. Repeatable."
+        ),
     ] = None,
     tier: Annotated[
-        str, typer.Option(help="The service tier. Default: the answer's, or standard.")
+        str,
+        typer.Option(
+            help="Service tier to price. Default: the tier in the --answer response, or standard."
+        ),
     ] = "",
-    region: Annotated[str, typer.Option(help="The region that must serve it.")] = "",
-    unit: Annotated[str, typer.Option(help="Only prices in this unit: symbol or id.")] = "",
+    region: Annotated[str, typer.Option(help="Region that must serve the request.")] = "",
+    unit: Annotated[str, typer.Option(help="List only prices in this unit, by symbol or ID.")] = "",
     at: Annotated[
-        str, typer.Option(help="When: 2026-07-01, or 2026-07-01T12:00. Default: now.")
+        str,
+        typer.Option(
+            help="Time at which the prices apply, such as 2026-07-01 or 2026-07-01T12:00. "
+            "Default: now."
+        ),
     ] = "",
 ) -> None:
     """Compare the published prices of all sellers, optionally for a given usage.

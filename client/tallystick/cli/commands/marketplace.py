@@ -12,7 +12,7 @@ from tallystick.cli.support.session import Session
 from tallystick.marketplace import JOURNAL_SUFFIX, KEYS, PLAN_FILE, Journal, Plan, SetUp, read_plan
 from tallystick.texts.text_files import locked
 
-app = typer.Typer(no_args_is_help=True, help="Set up an internal marketplace from a plan.")
+app = typer.Typer(no_args_is_help=True, help="Set up an internal marketplace from a plan file.")
 
 
 @app.callback()
@@ -24,7 +24,8 @@ def _marketplace() -> None:
 def set_up(
     options: Options,
     plan: Annotated[
-        Path | None, typer.Argument(help=f"Default: {PLAN_FILE} beside the profile.")
+        Path | None,
+        typer.Argument(help=f"Marketplace plan file. Default: {PLAN_FILE} next to the profile."),
     ] = None,
 ) -> None:
     """Create the principals, keys, units, accounts, budgets and names in a plan file.

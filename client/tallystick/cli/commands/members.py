@@ -14,12 +14,12 @@ from tallystick.texts.members_files import keep, read_given, read_kept
 from tallystick.texts.text_files import write_text
 from tallystick_ledger.governance.members_file import History, MembersFile
 
-app = typer.Typer(no_args_is_help=True, help="Follow the ledger's nodes as they join and leave.")
+app = typer.Typer(no_args_is_help=True, help="Save and import proofs of the cluster's membership.")
 
 
 @app.command()
 def save(
-    file: Annotated[Path, typer.Argument(help="The members file to write.")],
+    file: Annotated[Path, typer.Argument(help="Members file to write.")],
     profile: ProfileOption = None,
     as_json: JsonOption = False,
 ) -> None:
@@ -34,13 +34,15 @@ def save(
     try:
         write_text(file, found.encode())
     except OSError as error:
-        raise CommandFailed(f"{file} cannot be written: {error.strerror}.") from error
+        raise CommandFailed(f"Failed to write {file}: {error.strerror}.") from error
     _report(found, history, f"Written to {file}.").print(as_json=as_json)
 
 
 @app.command()
 def take(
-    file: Annotated[Path, typer.Argument(help="From `tallystick members save`.")],
+    file: Annotated[
+        Path, typer.Argument(help="Members file written by `tallystick members save`.")
+    ],
     profile: ProfileOption = None,
     as_json: JsonOption = False,
 ) -> None:
@@ -52,21 +54,21 @@ def take(
     path = None if genesis is None else members_path(place, genesis)
     if genesis is None or path is None:
         raise ConfigurationError(
-            "The profile names no genesis file, by which a members file is checked.",
-            advice="Add the line genesis.",
+            "The profile has no genesis file, which is needed to verify a members file.",
+            advice="Add a `genesis` setting to the profile.",
         )
     found, history = read_given(file, genesis)
     known = History.kept(read_kept(path, genesis))
     if known.continues(history):
-        summary = "The profile knows all that already."
+        summary = "The profile is already up to date."
     elif history.continues(known):
         keep(path, found)
-        summary = "The profile asks these nodes from now on."
+        summary = "The profile uses these nodes from now on."
     else:
         raise CommandFailed(
-            f"{file} contradicts what this profile knows of the nodes: one of the two was made by "
-            "nodes that have signed two histories.",
-            advice="Keep both files as evidence, and ask the operators.",
+            f"{file} contradicts this profile's membership history: some nodes have signed two "
+            "conflicting histories.",
+            advice="Keep both files as evidence, and contact the operators.",
         )
     _report(found, history, summary).print(as_json=as_json)
 

@@ -30,9 +30,9 @@ from tallystick_ledger.records import Mandate
 from tallystick_ledger.results import Cause
 from tallystick_ledger.state_rows import MandateRow
 
-app = typer.Typer(help="Pay for a usage at the price of a card or quote.")
+app = typer.Typer(help="Pay for usage at rate card or quoted prices.")
 mandate_app = typer.Typer(
-    help="Let a payee charge one of your accounts, up to caps.", no_args_is_help=True
+    help="Authorize a payee to charge one of your accounts, up to a cap.", no_args_is_help=True
 )
 
 _S_PER_DAY = 86_400
@@ -41,16 +41,20 @@ _S_PER_DAY = 86_400
 @app.command(cls=AmountCommand)
 def meter(
     options: AmountOptions,
-    payer: Annotated[str, typer.Argument(help="The account that pays: name or id.")],
-    payee: Annotated[str, typer.Argument(help="The provider's account: name or id.")],
+    payer: Annotated[str, typer.Argument(help="Account that pays, by name or ID.")],
+    payee: Annotated[str, typer.Argument(help="Provider's account, by name or ID.")],
     amount: AmountArgument,
-    model: Annotated[str, typer.Option(help="Id of the model's name.")],
+    model: Annotated[str, typer.Option(help="ID of the registered model name.")],
     used: Annotated[list[str], USED_OPTION],
-    card: Annotated[str, typer.Option(help="Id of the provider's published card.")] = "",
-    quote: Annotated[str, typer.Option(help="A signed quote that prices it, not a card.")] = "",
-    tier: Annotated[str, typer.Option(help="Id of the tier that was used.")] = "",
-    region: Annotated[str, typer.Option(help="Id of the region that served it.")] = "",
-    mandate: Annotated[str, typer.Option(help="Id of the mandate, if the payee signs.")] = "",
+    card: Annotated[str, typer.Option(help="ID of the provider's published rate card.")] = "",
+    quote: Annotated[
+        str, typer.Option(help="Signed quote that prices the usage, instead of a rate card.")
+    ] = "",
+    tier: Annotated[str, typer.Option(help="ID of the service tier that was used.")] = "",
+    region: Annotated[str, typer.Option(help="ID of the region that served the request.")] = "",
+    mandate: Annotated[
+        str, typer.Option(help="ID of the mandate that lets the payee sign this charge.")
+    ] = "",
     reference: ReferenceOption = "0",
     unique: UniqueOption = False,
     idempotency_key: IdempotencyKeyOption = None,
@@ -62,7 +66,9 @@ def meter(
     reference, unique = resolve_idempotency_key(idempotency_key, reference, unique)
     usage = read_served(used, tier, region)
     if bool(card) == bool(quote):
-        raise InvalidArgument("A usage has one price list.", advice="Give --card or --quote.")
+        raise InvalidArgument(
+            "Exactly one source of prices is required.", advice="Pass either --card or --quote."
+        )
     priced = Quote.from_hex(quote) if quote else CardId(id_of("card", card))
     # Under a mandate the payee signs.
     with options.session(sends=True, owner=payee if mandate else payer) as opened:
@@ -101,17 +107,22 @@ def meter(
 @mandate_app.command("give", cls=AmountCommand)
 def give(
     options: AmountOptions,
-    payer: Annotated[str, typer.Argument(help="Your account that will pay: name or id.")],
-    payee: Annotated[str, typer.Argument(help="The principal that may charge it: name or id.")],
+    payer: Annotated[str, typer.Argument(help="Your account to be charged, by name or ID.")],
+    payee: Annotated[
+        str, typer.Argument(help="Principal that may charge the account, by name or ID.")
+    ],
     amount: AmountArgument,
     each: Annotated[
         str,
-        typer.Option(help="The most that one charge may take. Default: AMOUNT.", metavar="AMOUNT"),
+        typer.Option(help="Maximum amount of a single charge. Default: AMOUNT.", metavar="AMOUNT"),
     ] = "",
     days: Annotated[
-        float, typer.Option(min=0.001, max=MAX_DAYS, help="How many days it lasts.")
+        float,
+        typer.Option(min=0.001, max=MAX_DAYS, help="Number of days until the mandate expires."),
     ] = 30.0,
-    card: Annotated[str, typer.Option(help="Id of the only card that may price charges.")] = "",
+    card: Annotated[
+        str, typer.Option(help="ID of the only rate card that charges may use. Default: any card.")
+    ] = "",
 ) -> None:
     """Create a mandate that lets a payee charge your account, up to AMOUNT in total.
 
@@ -151,7 +162,7 @@ def give(
 @mandate_app.command("end")
 def end(
     options: Options,
-    mandate: Annotated[str, typer.Argument(help="Its id, as `mandate give` printed it.")],
+    mandate: Annotated[str, typer.Argument(help="Mandate ID, as printed by `mandate give`.")],
 ) -> None:
     """Revoke a mandate. Requires an OWNER key of the payer or the payee."""
     mandate_id = MandateId(id_of("mandate", mandate))
@@ -168,7 +179,9 @@ def end(
 @mandate_app.command("list")
 def list_mandates(
     options: Options,
-    every: Annotated[bool, typer.Option("--all", help="List those that are over, too.")] = False,
+    every: Annotated[
+        bool, typer.Option("--all", help="Include mandates that are no longer in force.")
+    ] = False,
 ) -> None:
     """List the mandates in which you are the payer or the payee."""
     with options.session() as opened:

@@ -30,9 +30,12 @@ class Kind(StrEnum):
 @app.command()
 def add(
     options: Options,
-    kind: Annotated[Kind, typer.Argument(help="What the names are for.")],
+    kind: Annotated[Kind, typer.Argument(help="Kind of name to register.")],
     text: Annotated[
-        list[str], typer.Argument(help="The names, up to 256 bytes each. No personal data.")
+        list[str],
+        typer.Argument(
+            help="Names to register, up to 256 bytes each. Do not include personal data."
+        ),
     ],
 ) -> None:
     """Register names for use in rate cards, and print their IDs.
@@ -52,9 +55,13 @@ def add(
 @app.command(name="list")
 def list_names(
     options: Options,
-    kind: Annotated[Kind, typer.Argument(help="What the names are for.")],
-    prefix: Annotated[str, typer.Argument(help="How the names begin.")] = "",
-    owner: Annotated[str, typer.Option(help="Only names of this principal: name or id.")] = "",
+    kind: Annotated[Kind, typer.Argument(help="Kind of name to list.")],
+    prefix: Annotated[
+        str, typer.Argument(help="List only names that start with this prefix.")
+    ] = "",
+    owner: Annotated[
+        str, typer.Option(help="List only names owned by this principal, by name or ID.")
+    ] = "",
 ) -> None:
     """List all principals' registered names of one kind, in alphabetical order."""
     with options.session() as opened:

@@ -20,8 +20,12 @@ from tallystick_ledger.state_rows import MemberRow, WindowStatus
 
 app = typer.Typer(no_args_is_help=True, help="Net debts in a deferred unit and settle them.")
 
-_Unit = Annotated[str, typer.Argument(help="A deferred unit: symbol or id.")]
-_Account = Annotated[str, typer.Argument(help="The member's account in that unit: name or id.")]
+_Unit = Annotated[
+    str, typer.Argument(help="Deferred unit in which the debts are netted, by symbol or ID.")
+]
+_Account = Annotated[
+    str, typer.Argument(help="Member's account in the deferred unit, by name or ID.")
+]
 
 
 @app.command(cls=AmountCommand)
@@ -37,7 +41,7 @@ def admit(options: AmountOptions, unit: _Unit, account: _Account, maximum: Amoun
         receipt = opened.client.netting.admit(unit_id, member, steps)
         did = f"{name} may join, and owe up to {opened.written(steps, unit_id)}."
     if receipt is None:
-        did = f"{name} may join by itself: this ledger follows version 1 of the rules."
+        did = f"{name} can join without admission: this ledger uses rules version 1."
     data = {
         "account": member.hex(),
         "maximum_debit": str(steps),
@@ -50,7 +54,9 @@ def admit(options: AmountOptions, unit: _Unit, account: _Account, maximum: Amoun
 def join(
     options: AmountOptions,
     account: _Account,
-    settlement: Annotated[str, typer.Argument(help="Your account that settles: name or id.")],
+    settlement: Annotated[
+        str, typer.Argument(help="Your account from which net debts are settled, by name or ID.")
+    ],
     maximum: AmountArgument,
 ) -> None:
     """Join netting with an account that you own, or change its maximum debt."""
@@ -124,7 +130,7 @@ def show(
     options: Options,
     unit: _Unit,
     account: Annotated[
-        str, typer.Option(help="Also list what this account owes, and is owed, by each other one.")
+        str, typer.Option(help="Account whose debts to and from each other member to list.")
     ] = "",
 ) -> None:
     """Show the netting windows and member positions of a deferred unit.
@@ -167,7 +173,7 @@ def _settled_or_told(opened: Session, unit: str, state: NettingState) -> Receipt
     except (AccountRefused, FundsRefused) as error:
         name = opened.book.account_name(state.closed[error.detail].account)
         error.advice = (
-            f"{name} cannot settle. Correct its settlement account, or continue without it: "
+            f"{name} cannot settle. Fix its settlement account, or continue without it: "
             f"tallystick netting fail {unit} {name}"
         )
         raise
@@ -183,7 +189,7 @@ def _window(opened: Session, unit: UnitId, status: str, figures: tuple[int, int]
 def _state(opened: Session, unit: UnitId, account: AccountId | None = None) -> NettingState:
     state = opened.client.netting.get(unit, account)
     if state is None:
-        raise CommandFailed(f"There is no deferred unit {unit.hex()}.")
+        raise CommandFailed(f"Deferred unit {unit.hex()} not found.")
     return state
 
 

@@ -29,7 +29,9 @@ burn_app = typer.Typer(help="Destroy units you issued.")
 credit_app = typer.Typer(help="Set an account's credit limit.")
 transfer_app = typer.Typer(help="Pay from one account to another.")
 
-_Unit = Annotated[str, typer.Option(help="The unit's symbol or id, if AMOUNT does not name it.")]
+_Unit = Annotated[
+    str, typer.Option(help="Unit symbol or ID. Needed only if the amount has no unit.")
+]
 
 
 def _abroad(text: str, *names: str, **more: Any) -> object:  # noqa: ANN401 - typer's arguments
@@ -39,7 +41,7 @@ def _abroad(text: str, *names: str, **more: Any) -> object:  # noqa: ANN401 - ty
 @issue_app.command(cls=AmountCommand)
 def issue(
     options: AmountOptions,
-    to: Annotated[str, typer.Argument(help="The account that receives it: name or id.")],
+    to: Annotated[str, typer.Argument(help="Account that receives the funds, by name or ID.")],
     amount: AmountArgument,
     unit: _Unit = "",
     reference: ReferenceOption = "0",
@@ -62,7 +64,9 @@ def issue(
 @burn_app.command(cls=AmountCommand)
 def burn(
     options: AmountOptions,
-    account: Annotated[str, typer.Argument(help="Your account to take it from: name or id.")],
+    account: Annotated[
+        str, typer.Argument(help="Your account to remove the funds from, by name or ID.")
+    ],
     amount: AmountArgument,
     reference: ReferenceOption = "0",
     unique: UniqueOption = False,
@@ -84,7 +88,9 @@ def burn(
 @credit_app.command(cls=AmountCommand)
 def credit(
     options: AmountOptions,
-    account: Annotated[str, typer.Argument(help="Any account in the unit: name or id.")],
+    account: Annotated[
+        str, typer.Argument(help="Account whose credit limit to set, by name or ID.")
+    ],
     limit: AmountArgument,
     unit: _Unit = "",
 ) -> None:
@@ -105,29 +111,53 @@ def credit(
 @transfer_app.command(cls=AmountCommand)
 def transfer(
     options: AmountOptions,
-    payer: Annotated[str, typer.Argument(help="Your account that pays: name or id.")],
+    payer: Annotated[str, typer.Argument(help="Your account to pay from, by name or ID.")],
     payee: Annotated[
-        str, typer.Argument(help="The account that is paid: name or id, or NAME@LEDGER.")
+        str,
+        typer.Argument(
+            help="Account to pay, by name or ID, or NAME@LEDGER for a payee on another ledger."
+        ),
     ],
     amount: AmountArgument,
     reference: ReferenceOption = "0",
     unique: UniqueOption = False,
     idempotency_key: IdempotencyKeyOption = None,
     at_most: Annotated[
-        str | None, _abroad("The highest price, with the fee: '13 USD'.", metavar="AMOUNT")
+        str | None,
+        _abroad(
+            "Maximum total price including the relayer's fee, such as '13 USD'.", metavar="AMOUNT"
+        ),
     ] = None,
-    via: Annotated[str | None, _abroad("Default: the cheapest agent.", metavar="AGENT")] = None,
+    via: Annotated[
+        str | None, _abroad("Relayer to pay through. Default: the cheapest.", metavar="AGENT")
+    ] = None,
     held_days: Annotated[
         int | None,
-        _abroad("The longest that the money may be on hold. Default: 7.", min=1, max=MAX_DAYS),
+        _abroad(
+            "Maximum number of days that the funds may stay on hold. Default: 7.",
+            min=1,
+            max=MAX_DAYS,
+        ),
     ] = None,
     wait_s: Annotated[
-        int | None, _abroad("How long to wait for the agent. Default: 60.", min=0, max=MAX_SECONDS)
+        int | None,
+        _abroad(
+            "Seconds to wait for the relayer to deliver the payment. Default: 60.",
+            min=0,
+            max=MAX_SECONDS,
+        ),
     ] = None,
     out: Annotated[
-        Path | None, _abroad("The directory for both receipts. Default: this one.", "--out", "-o")
+        Path | None,
+        _abroad(
+            "Directory for the receipts from both ledgers. Default: the current directory.",
+            "--out",
+            "-o",
+        ),
     ] = None,
-    dry_run: Annotated[bool, _abroad("Show the terms, and do not pay.", "--dry-run")] = False,
+    dry_run: Annotated[
+        bool, _abroad("Show the terms of the cross-ledger payment without paying.", "--dry-run")
+    ] = False,
 ) -> None:
     """Transfer AMOUNT to another account of the same unit, or to another ledger.
 
@@ -143,7 +173,7 @@ def transfer(
         return
     if terms != cross_ledger.Terms():
         raise InvalidArgument(
-            f"{payee} is on this ledger; nothing was paid.",
+            f"Cross-ledger options do not apply: {payee} is on this ledger. Nothing was paid.",
             advice="--at-most, --via, --held-days, --wait-s, --out and --dry-run are for payees "
             "such as provider@north.",
         )
@@ -171,14 +201,14 @@ def _amount_of(
     named = opened.book.unit(unit) if unit else held
     name = opened.book.account_name(account)
     if None not in (held, named) and held != named:
-        raise InvalidArgument(f"The account {name} does not hold {unit}.")
+        raise InvalidArgument(f"Account {name} is not denominated in {unit}.")
     parsed = opened.amount_in(words, named, f"The account {name} holds")
     if named is not None:
         return parsed, named
     if not parsed.symbol:
         raise InvalidArgument(
-            f"This key cannot read account {name}.",
-            advice="Name the unit: 12.50 USD, or --unit USD.",
+            f"This key cannot read account {name}, so its unit is unknown.",
+            advice="Specify the unit, as in 12.50 USD or --unit USD.",
         )
     return parsed, opened.book.unit(parsed.symbol)
 

@@ -30,11 +30,13 @@ from tallystick.errors import InvalidArgument
 from tallystick.prices import ALWAYS, METERS, STANDARD, ImportPolicy, Seller
 from tallystick.texts.timestamps import parse_instant
 
-app = typer.Typer(no_args_is_help=True, help="Read public price books; price a usage. Offline.")
+app = typer.Typer(
+    no_args_is_help=True, help="Inspect public price catalogs and price usage, offline."
+)
 
 _BookArgument: TypeAlias = Annotated[str, typer.Argument(metavar="BOOK", help=BOOK_HELP)]
 _ProviderArgument: TypeAlias = Annotated[
-    str, typer.Argument(help="The provider, as the book names it.")
+    str, typer.Argument(help="Provider name, as it appears in the price catalog.")
 ]
 
 
@@ -80,8 +82,12 @@ def providers(source: _BookArgument, as_json: JsonOption = False) -> None:
 def models(
     source: _BookArgument,
     provider: _ProviderArgument,
-    model: Annotated[str, typer.Option(help="Only those with this in their name.")] = "",
-    at: Annotated[str, typer.Option(help="When: 2026-07-01. Default: now.")] = "",
+    model: Annotated[
+        str, typer.Option(help="List only models whose name contains this text.")
+    ] = "",
+    at: Annotated[
+        str, typer.Option(help="Date on which the prices apply, such as 2026-07-01. Default: now.")
+    ] = "",
     as_json: JsonOption = False,
 ) -> None:
     """List a provider's models in a price catalog, with prices per million units."""
@@ -136,16 +142,22 @@ def charge(
     source: _BookArgument,
     provider: _ProviderArgument,
     at: Annotated[
-        str, typer.Option(help="When it was served: 2026-07-01, or 2026-07-01T12:00; UTC.")
+        str,
+        typer.Option(help="Time of the request in UTC, such as 2026-07-01 or 2026-07-01T12:00."),
     ],
     usage: UsageOption = "",
     answer: AnswerOption = None,
-    model: Annotated[str, typer.Option(help="Default: the one that the answer names.")] = "",
+    model: Annotated[
+        str, typer.Option(help="Model to price. Default: the model in the --answer response.")
+    ] = "",
     tier: Annotated[
-        str | None, typer.Option(help="Service tier, such as batch or flex. Default: the answer's.")
+        str | None,
+        typer.Option(
+            help="Service tier, such as batch or flex. Default: the tier in the --answer response."
+        ),
     ] = None,
     region: Annotated[
-        str | None, typer.Option(help="The region that served it, if that has its own price.")
+        str | None, typer.Option(help="Region that served the request, if prices vary by region.")
     ] = None,
     nulls: NullsOption = False,
     free: FreeOption = None,
@@ -160,7 +172,7 @@ def charge(
     used, reading = read_used(usage, answer, ResponseOptions(nulls, free or ()))
     served = model or (reading.model if reading is not None else "")
     if not served:
-        raise InvalidArgument("The model is not known.", advice="Give --model.")
+        raise InvalidArgument("Missing model name.", advice="Give --model.")
     policy = ImportPolicy(repair, free_zeros, same_as_parents, as_written)
     book = open_source(source, policy, Seller(provider))
     if tier is None:
@@ -180,7 +192,7 @@ def charge(
     notes = [note for _, note in notes_of(reading)]
     notes += book.doubts(found, made.unit)
     notes += [
-        f"{part.count} of {part.meter.label} are billed as {part.billed}, the least for a request"
+        f"{part.count} of {part.meter.label} are billed as {part.billed}, the minimum per request"
         for part in made.parts
         if part.billed > part.count
     ]

@@ -44,16 +44,20 @@ def new(
     options: Options,
     names: Annotated[
         list[str],
-        typer.Argument(help="Names for the address book, such as alice.", metavar="NAME..."),
+        typer.Argument(
+            help="Names for the new principals in the address book, such as alice.",
+            metavar="NAME...",
+        ),
     ],
     key_file: Annotated[
         Path | None,
         typer.Option(
-            help="Its key file; created if missing. Default: keys/NAME.key by the profile."
+            help="Principal's key file, created if missing. Default: keys/NAME.key next to the "
+            "profile."
         ),
     ] = None,
     kind: Annotated[
-        Type, typer.Option("--type", help="The kind of principal.")
+        Type, typer.Option("--type", help="Type of the principal.")
     ] = Type.ORGANISATION,
 ) -> None:
     """Register new principals, each with its own OWNER key.
@@ -63,7 +67,9 @@ def new(
     for name in names:
         require_name(name)
     if key_file is not None and len(names) > 1:
-        raise InvalidArgument("One key file is for one principal.", advice="Give one name.")
+        raise InvalidArgument(
+            "--key-file cannot be used with multiple principals.", advice="Pass a single name."
+        )
     with options.session(sends=True) as opened:
         made = [_register(opened, name, key_file, PrincipalType[kind.name]) for name in names]
     missing = max(each["receipt"]["missing_signatures"] for each in made)
@@ -107,8 +113,8 @@ def _register(
 
 @app.command()
 def add(
-    name: Annotated[str, typer.Argument(help="A name for the address book.")],
-    principal: Annotated[str, typer.Argument(help="The principal's id.")],
+    name: Annotated[str, typer.Argument(help="Name for the principal in the address book.")],
+    principal: Annotated[str, typer.Argument(help="ID of the principal to add.")],
     replace: ReplaceOption = False,
     profile: ProfileOption = None,
     as_json: JsonOption = False,
@@ -119,7 +125,9 @@ def add(
         principal_id = opened.book.principal(principal)
         opened.book.principals[name] = principal_id
         opened.book.save(replace=replace)
-    Report({"name": name, "principal": principal_id.hex()}, f"Noted {name}.").print(as_json=as_json)
+    Report(
+        {"name": name, "principal": principal_id.hex()}, f"Added {name} to the address book."
+    ).print(as_json=as_json)
 
 
 @app.command(name="list")

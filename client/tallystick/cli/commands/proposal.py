@@ -34,7 +34,9 @@ from tallystick_ledger.records import (
 
 _TYPED_DIGITS: Final = 6  # A short prefix is enough: the record is on screen and cannot change.
 
-app = typer.Typer(no_args_is_help=True, help="List and sign orders that need more operators.")
+app = typer.Typer(
+    no_args_is_help=True, help="List and sign proposals that need more operator signatures."
+)
 
 
 @app.command(name="list")
@@ -79,7 +81,8 @@ def sign(
     order: Annotated[
         str,
         typer.Argument(
-            help="The number in `proposal list`, best with a hyphen and the fingerprint.",
+            help="Proposal number from `proposal list`, preferably followed by a hyphen and its "
+            "fingerprint.",
             metavar="NUMBER[-FINGERPRINT]",
         ),
     ],
@@ -114,13 +117,13 @@ def _compare(order: Order, what: str, *, as_json: bool) -> None:
         typed = typer.prompt(question, err=True).strip().lower()
         if len(typed) < _TYPED_DIGITS or not order.fingerprint.startswith(typed):
             raise InvalidArgument(
-                "That is not the fingerprint; nothing was signed.",
-                advice="Compare it with the other operators.",
+                "The fingerprint does not match; nothing was signed.",
+                advice="Confirm the fingerprint with the other operators.",
             )
     elif not order.is_confirmed:
         raise InvalidArgument(
-            f"Only one node shows what order {order.number} is.",
-            advice=f"If it is what you mean, name it with its fingerprint: {order.name}.",
+            f"Proposal {order.number} is reported by only one node, so its content is unconfirmed.",
+            advice=f"To sign it anyway, pass it with its fingerprint: {order.name}.",
         )
 
 

@@ -32,28 +32,31 @@ from tallystick_ledger.limits import ID_BYTES
 from tallystick_ledger.records import NameKind, QuoteLine
 
 app = typer.Typer(
-    help="Sign prices for one principal, or an exchange of units; check a quote.",
+    help="Sign, show and verify price quotes and exchange quotes.",
     no_args_is_help=True,
 )
 
 _ANSWER_WITHIN_S = 2.0
 _Quote = Annotated[
-    str, typer.Argument(help="The quote, as `quote make` or `quote exchange` printed it.")
+    str, typer.Argument(help="Signed quote, as printed by `quote make` or `quote exchange`.")
 ]
 _Seconds = Annotated[
-    float, typer.Option(min=1, max=MAX_SECONDS, help="The quote ends after this many seconds.")
+    float, typer.Option(min=1, max=MAX_SECONDS, help="Seconds until the quote expires.")
 ]
 
 
 @app.command(cls=AmountCommand)
 def make(
     options: Options,
-    beneficiary: Annotated[str, typer.Argument(help="The principal that may use it: name or id.")],
+    beneficiary: Annotated[
+        str, typer.Argument(help="Customer that may use the quote, by principal name or ID.")
+    ],
     amount: AmountArgument,
     price: Annotated[
         list[str],
         typer.Option(
-            help="The price of a million of a meter, as in 1.50. Repeatable.",
+            help="Price per million units of a model's meter, such as MODEL:METER=1.50. "
+            "Repeatable.",
             metavar="MODEL:METER=PRICE",
         ),
     ],
@@ -92,17 +95,26 @@ def make(
 @app.command(cls=AmountCommand)
 def exchange(
     options: Options,
-    giving: Annotated[str, typer.Argument(help="Your account that pays: name or id.")],
-    taking: Annotated[str, typer.Argument(help="Your account that is paid: name or id.")],
+    giving: Annotated[
+        str, typer.Argument(help="Your account that pays out the offered unit, by name or ID.")
+    ],
+    taking: Annotated[
+        str, typer.Argument(help="Your account that receives the other unit, by name or ID.")
+    ],
     cap: AmountArgument,
     rate: Annotated[
         str,
         typer.Option(
-            help='What you give for what you take, as in "100 TOK=3 USD".', metavar="GIVEN=TAKEN"
+            help="Exchange rate as the amount you give and the amount you receive, such as '100 "
+            "TOK=3 USD'.",
+            metavar="GIVEN=TAKEN",
         ),
     ],
     taker: Annotated[
-        str, typer.Option(help="The only principal that may take it: name or id. Default: anyone.")
+        str,
+        typer.Option(
+            help="Only principal that may accept the quote, by name or ID. Default: anyone."
+        ),
     ] = "",
     seconds: _Seconds = 3_600.0,
 ) -> None:
@@ -151,7 +163,7 @@ def _name(opened: Session, kind: NameKind, text: str) -> NameId:
     if len(found) != 1:
         raise InvalidArgument(
             f"{len(found) or 'No'} {what}s are registered as {text!r}.",
-            advice=f"`tallystick name list {what}` has their ids.",
+            advice=f"Run `tallystick name list {what}` to find the ID.",
         )
     return found[0].id
 
@@ -195,7 +207,10 @@ def show(quote: _Quote, as_json: JsonOption = False) -> None:
     read = _read(quote)
     if isinstance(read, ExchangeQuote):
         signed = read.signed
-        said = f"{signed.give} steps for each {signed.take}, up to {signed.cap} until {_end(read)}."
+        said = (
+            f"{signed.give} minor units for each {signed.take}, up to {signed.cap} until "
+            f"{_end(read)}."
+        )
         Report(_exchange_data(read), said).print(as_json=as_json)
         return
     rows = [
@@ -204,7 +219,8 @@ def show(quote: _Quote, as_json: JsonOption = False) -> None:
     ]
     Report(
         _data(read),
-        f"Up to {read.signed.cap} steps for {read.signed.beneficiary.hex()} until {_end(read)}.",
+        f"Up to {read.signed.cap} minor units for {read.signed.beneficiary.hex()} until "
+        f"{_end(read)}.",
         table=Table(("model", "meter", "tier", "region", "price of a million>"), rows),
     ).print(as_json=as_json)
 

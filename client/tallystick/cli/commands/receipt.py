@@ -40,8 +40,8 @@ from tallystick_ledger.proofs.cross_ledger import Half, check_crossing
 from tallystick_ledger.proofs.receipts import SignedReceipt
 from tallystick_ledger.records import Capture, Destination, Kind, Raw, Record, decode
 
-app = typer.Typer(help="Get a file that proves a record to anyone.")
-verify_app = typer.Typer(help="Check a receipt. Offline.")
+app = typer.Typer(help="Save a signed receipt that anyone can verify.")
+verify_app = typer.Typer(help="Verify a signed receipt offline.")
 
 _QuorumOption = Annotated[
     int | None,
@@ -52,12 +52,15 @@ _QuorumOption = Annotated[
 @app.command()
 def receipt(
     options: Options,
-    account: Annotated[str, typer.Argument(help="An account that the record touched.")],
+    account: Annotated[
+        str, typer.Argument(help="An account involved in the record, by name or ID.")
+    ],
     sequence: Annotated[
-        int, typer.Argument(min=1, max=MAX_U64, help="The record's sequence number.")
+        int, typer.Argument(min=1, max=MAX_U64, help="Sequence number of the record.")
     ],
     out: Annotated[
-        Path | None, typer.Option("--out", "-o", help="Default: SEQUENCE.tlog-proof")
+        Path | None,
+        typer.Option("--out", "-o", help="Receipt file to write. Default: SEQUENCE.tlog-proof"),
     ] = None,
     quorum: _QuorumOption = None,
 ) -> None:
@@ -77,14 +80,14 @@ def receipt(
             usage = afterwards(partial(look_up_usage, opened, account_id, found, origin), None)
     if found is None or phrase is None:
         raise CommandFailed(
-            f"The history of {account} has no record {sequence} that this key may read.",
-            advice=f"List its records: tallystick history {for_shell(account)}",
+            f"Record {sequence} not found in the history of {account}, or not visible to this key.",
+            advice=f"To list the account's records: tallystick history {for_shell(account)}",
         )
     path = out or Path(f"{sequence}.tlog-proof")
     try:
         write_text(path, found.encode())
     except OSError as error:
-        raise CommandFailed(f"{path} cannot be written: {error.strerror}.") from error
+        raise CommandFailed(f"Failed to write {path}: {error.strerror}.") from error
     endorsement = history.verify(found)
     options.print(
         _report(found, phrase, endorsement, f"Written to {path}.", {"file": str(path)}, usage)
@@ -93,31 +96,31 @@ def receipt(
 
 @verify_app.command()
 def verify(
-    file: Annotated[Path, typer.Argument(help="From `tallystick receipt`.")],
+    file: Annotated[Path, typer.Argument(help="Receipt file written by `tallystick receipt`.")],
     other: Annotated[
         Path | None,
-        typer.Argument(help="The other receipt of a payment between two ledgers."),
+        typer.Argument(help="Second receipt file, for a cross-ledger payment."),
     ] = None,
     genesis: Annotated[
         list[Path] | None,
         typer.Option(
-            help="A ledger's genesis; repeat it for two. Default: that of the profile, and those "
-            "of the payees in the address book."
+            help="Genesis file of a trusted ledger. Repeat it for two ledgers. Default: those of "
+            "the profile and of the payees in the address book."
         ),
     ] = None,
     quorum: _QuorumOption = None,
     members: Annotated[
         list[Path] | None,
         typer.Option(
-            help="Who the nodes were at each size of the log: a file of `tallystick members save`, "
-            "one for each ledger. Default: what the profile and the address book know."
+            help="Members file from `tallystick members save`, one per ledger. Default: the "
+            "membership known to the profile and the address book."
         ),
     ] = None,
     restored: Annotated[
         list[Path] | None,
         typer.Option(
-            help="What operators have decided when they restored a ledger from a back-up: the "
-            "file that `tallystick checkpoint` wrote, or RESTORED in a node's directory."
+            help="File with the operators' decisions to restore the ledger from a backup: "
+            "written by `tallystick checkpoint`, or RESTORED in a node's directory."
         ),
     ] = None,
     profile: ProfileOption = None,
@@ -193,10 +196,10 @@ def _endorsed(file: Path, read: SignedReceipt, history: History, quorum: int | N
         endorsement = history.verify(read)
         endorsement.require(quorum)
     except UnknownNodesError as error:
-        raise CommandFailed(f"{file} cannot be checked: {error}.", advice=GET_ONE) from error
+        raise CommandFailed(f"Cannot verify {file}: {error}.", advice=GET_ONE) from error
     except ProofError as error:
         raise CommandFailed(
-            f"{file} proves nothing: {error}.", advice="Do not rely on what it says."
+            f"{file} failed verification: {error}.", advice="Do not trust its contents."
         ) from error
     return endorsement
 
@@ -224,7 +227,8 @@ def _pair(one: _Checked, other: _Checked) -> Report:
     both = f"{one.file} and {other.file} are genuine, but not one payment"
     if capture.destination is None:
         raise CommandFailed(
-            f"{both}: neither is a capture with a destination.", advice="Verify each one alone."
+            f"{both}: neither is a capture with a destination.",
+            advice="Verify each receipt separately.",
         )
     try:
         crossing = check_crossing(capture.receipt, transfer.receipt)
@@ -259,15 +263,15 @@ def _require_left(receipt: SignedReceipt, file: Path, genesis: Genesis) -> None:
         notes = restore.parse_all(read_text(file, error_type=InvalidArgument))
         restorations = restore.check_all(notes, genesis)
     except ProofError as error:
-        raise InvalidArgument(f"{file} restores nothing: {error}.") from error
+        raise InvalidArgument(f"{file} is not a valid restore decision: {error}.") from error
     at_s = receipt.timestamp_ns // 1_000_000_000
     found = restore.explains(restorations, receipt.leaf_index + 1, at_s)
     if found is not None:
         raise CommandFailed(
-            f"The nodes did sign this, but record {receipt.sequence:,} is not in the ledger any "
-            "more: the operators have restored it from a back-up, which ends with record "
+            f"The receipt's signatures are valid, but record {receipt.sequence:,} is no longer in "
+            "the ledger: the operators restored a backup that ends with record "
             f"{found.last_sequence:,}.",
-            advice="Have it sent again, with this receipt as the reason.",
+            advice="Ask the sender to submit it again, citing this receipt.",
         )
 
 
@@ -284,11 +288,11 @@ def _read(file: Path) -> tuple[SignedReceipt, str]:
         read = parse_sent(file.read_bytes(), SignedReceipt.parse)
         origin = Checkpoint.parse(read.checkpoint.text).origin
     except OSError as error:
-        raise InvalidArgument(f"{file} cannot be read: {error.strerror}.") from error
+        raise InvalidArgument(f"Failed to read {file}: {error.strerror}.") from error
     except (ProofError, SavedTextError) as error:
         raise CommandFailed(
-            f"{file} cannot be checked, because it is not a whole receipt: {error}.",
-            advice="Ask for the file that `tallystick receipt` wrote, as an attachment.",
+            f"Cannot verify {file}: it is not a complete receipt: {error}.",
+            advice="Ask for the original file from `tallystick receipt`, sent as an attachment.",
         ) from error
     return read, origin
 

@@ -21,7 +21,7 @@ from tallystick.cli.support.period import (
 )
 from tallystick.texts.timestamps import format_instant
 
-app = typer.Typer(help="List references that were used more than once.")
+app = typer.Typer(help="List payment references that were used more than once.")
 
 
 @app.command()

@@ -15,7 +15,7 @@ from tallystick.texts.hexadecimal import bytes_of
 from tallystick_ledger.state_rows import ROW_TYPES, Row
 from tallystick_ledger.state_rows.readers import READERS
 
-app = typer.Typer(help="List what the ledger keeps, row by row.")
+app = typer.Typer(help="List the rows of the ledger's state tables.")
 
 _KINDS: Final = {table.name.lower().replace("_", "-"): ROW_TYPES[table] for table in READERS}
 
@@ -23,19 +23,22 @@ _KINDS: Final = {table.name.lower().replace("_", "-"): ROW_TYPES[table] for tabl
 @app.command()
 def rows(
     options: Options,
-    kind: Annotated[str, typer.Argument(help=f"Which rows: {', '.join(_KINDS)}.")],
+    kind: Annotated[str, typer.Argument(help=f"State table to list: {', '.join(_KINDS)}.")],
     ids: Annotated[
-        list[str] | None, typer.Argument(help="Only these rows. Default: all that concern you.")
+        list[str] | None,
+        typer.Argument(help="IDs of the rows to show. Default: all rows that involve you."),
     ] = None,
-    principal: Annotated[str, typer.Option(help="List the rows that concern this principal.")] = "",
-    unit: Annotated[str, typer.Option(help="With `account`: all accounts of a unit.")] = "",
+    principal: Annotated[str, typer.Option(help="List the rows that involve this principal.")] = "",
+    unit: Annotated[
+        str, typer.Option(help="For the `account` table: list all accounts in this unit.")
+    ] = "",
 ) -> None:
     """List the raw rows of a ledger state table, with IDs and amounts in minor units.
 
     A unit's issuer can list all accounts in the unit, but cannot see other owners' balances.
     """
     if kind not in _KINDS:
-        raise InvalidArgument(f"There are no rows {kind!r}.", advice=f"Use {', '.join(_KINDS)}.")
+        raise InvalidArgument(f"Unknown state table: {kind!r}.", advice=f"Use {', '.join(_KINDS)}.")
     row_type = _KINDS[kind]
     with options.session(owner=owner_of(None, principal)) as opened:
         names = _names(opened.book)

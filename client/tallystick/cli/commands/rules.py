@@ -21,7 +21,7 @@ from tallystick_ledger import rules
 from tallystick_ledger.limits import MAX_OPERATORS
 from tallystick_ledger.records import Quorum
 
-app = typer.Typer(no_args_is_help=True, help="Show the rules in force; change over to newer ones.")
+app = typer.Typer(no_args_is_help=True, help="Show or upgrade the ledger's rules version.")
 
 
 @app.command()
@@ -33,7 +33,7 @@ def show(profile: ProfileOption = None, as_json: JsonOption = False) -> None:
     old = [str(each.raft_id) for each in state.nodes if each.newest_rules_version < following]
     follows = f"The ledger follows version {state.version} of the rules"
     if state.silent:
-        more = f"; not all nodes answer: {', '.join(state.silent)}."
+        more = f"; these nodes are unreachable: {', '.join(state.silent)}."
     elif not old:
         more = f", and all nodes know version {following}: `tallystick rules upgrade`."
     elif len(old) < len(state.nodes):
@@ -56,7 +56,7 @@ def upgrade(
     options: Options,
     file: Annotated[
         Path | None,
-        typer.Argument(help="Collects the approvals, where several operators have to approve."),
+        typer.Argument(help="File that collects the approvals, if several operators must approve."),
     ] = None,
     # accepted for compatibility with existing scripts
     _draft: Annotated[bool, typer.Option("--draft", hidden=True)] = False,
@@ -65,8 +65,8 @@ def upgrade(
         typer.Option(
             "--lost",
             min=1,
-            help="The Raft id of a node that is lost for good: the upgrade does not wait for it. "
-            "Each operator has to name the same ones. Repeatable.",
+            help="Raft ID of a permanently lost node that the upgrade should not wait for. All "
+            "operators must pass the same IDs. Repeatable.",
         ),
     ] = None,
 ) -> None:
@@ -93,7 +93,9 @@ def upgrade(
 @app.command()
 def references(
     options: Options,
-    days: Annotated[int, typer.Argument(help="For how many days.", min=1, max=400)],
+    days: Annotated[
+        int, typer.Argument(help="Number of days to remember idempotency keys.", min=1, max=400)
+    ],
 ) -> None:
     """Set how many days the ledger remembers idempotency keys.
 
@@ -109,7 +111,12 @@ def references(
 @app.command()
 def quorum(
     options: Options,
-    operators: Annotated[int, typer.Argument(help="How many.", min=1, max=MAX_OPERATORS)],
+    operators: Annotated[
+        int,
+        typer.Argument(
+            help="Number of operator signatures that a proposal needs.", min=1, max=MAX_OPERATORS
+        ),
+    ],
 ) -> None:
     """Set how many operators must sign a proposal.
 
@@ -133,8 +140,9 @@ def _change_over(opened: Session, file: Path | None, version: int, lost: frozens
         approvals = collect(file, own, genesis, version)
     elif quorum > 1:
         raise InvalidArgument(
-            f"{quorum} operators have to approve new rules.",
-            advice="Name a file for their approvals: `tallystick rules upgrade approvals.txt`.",
+            f"A rules upgrade needs the approval of {quorum} operators.",
+            advice="Pass a file to collect the approvals: `tallystick rules upgrade "
+            "approvals.txt`.",
         )
     count = min(map(len, approvals.values()))
     if count < quorum:

@@ -39,14 +39,14 @@ from tallystick_ledger.ids import EnvelopeId, PrincipalId, SequenceNumber, Times
 from tallystick_ledger.limits import ID_BYTES
 from tallystick_ledger.records import Capture, Kind, decode
 
-app = typer.Typer(help="Show an envelope and what became of it.")
+app = typer.Typer(help="Show an envelope and its outcome.")
 
 _WHO_CAN: Final = (
-    "Its signer's keys and AUDIT keys can read it (-k). If it paid or charged you, it is in the "
-    "history of your account."
+    "Only the signer's keys and AUDIT keys can read it (-k). If it paid or charged you, it "
+    "appears in your account's history."
 )
 _ABSENT: Final = {
-    Presence.NOT_YET: "No envelope{of} has this id yet. One may still be ordered.",
+    Presence.NOT_YET: "No envelope{of} has this id yet. One may still be committed.",
     Presence.NEVER: "No envelope{of} has this id, and none ever will.",
     Presence.NOT_YOURS: f"No envelope of yours has this id; another principal's has. {_WHO_CAN}",
 }
@@ -57,9 +57,12 @@ _SHOWN: Final = 20
 @app.command()
 def show(
     options: Options,
-    what: Annotated[str, typer.Argument(help="An envelope id, or a sequence number.")],
+    what: Annotated[str, typer.Argument(help="Envelope ID, or the sequence number of a record.")],
     principal: Annotated[
-        str, typer.Option(help="With an id: only envelopes that this principal signed.")
+        str,
+        typer.Option(
+            help="Look up the envelope ID only among envelopes that this principal signed."
+        ),
     ] = "",
     raw: RawOption = False,
 ) -> None:
@@ -124,7 +127,7 @@ def _parse(text: str) -> EnvelopeId | SequenceNumber:
     if number.isascii() and number.isdigit() and 0 < int(number) < 2**64:
         return SequenceNumber(int(number))
     raise InvalidArgument(
-        f"{text!r} is neither an envelope id nor a sequence number.", advice=id_advice(text)
+        f"Invalid envelope ID or sequence number: {text!r}.", advice=id_advice(text)
     )
 
 
@@ -194,7 +197,7 @@ def _report(info: EnvelopeInfo, names: Names, bills: Mapping[int, str], *, is_ra
         "effects": [plain_effect(effect) for effect in info.effects],
     }
     if info.refusal is not None:
-        summary = f"Ordered, but not executed: {info.refusal.details}"
+        summary = f"Committed, but not executed: {info.refusal.details}"
     else:
         receipt = info.receipt
         done = "all done" if receipt is None or receipt.ok else "some refused"

@@ -33,7 +33,7 @@ from tallystick.statements.statement import BREAKDOWNS, Flow, Statement
 from tallystick.statements.sync import Compared, compare
 from tallystick_ledger.ids import AccountId
 
-app = typer.Typer(help="Print what accounts received and paid in a period.")
+app = typer.Typer(help="Show what accounts received and paid in a period.")
 
 # Breakdowns that are omitted if no posting has a value for them.
 _SILENT_IF_NONE: Final = frozenset({"source", "end_state", "card", "grant", "model"})
@@ -52,7 +52,7 @@ def statement(
         bool,
         typer.Option(
             "--details",
-            help="Also by source of the count, end of holds, rate card, grant, model and meter.",
+            help="Add breakdowns by usage source, hold outcome, rate card, grant, model and meter.",
         ),
     ] = False,
 ) -> None:
@@ -75,8 +75,8 @@ def statement(
         options.print(_report(opened, made, compared, period, names, details=details))
         if not _is_right(made, compared):
             raise CommandFailed(
-                "The statement does not add up.",
-                advice="Read everything from the ledger again: --rebuild.",
+                "The statement does not reconcile with the ledger.",
+                advice="Rebuild the local history cache with --rebuild.",
             )
 
 

@@ -19,7 +19,8 @@ _STATUS_DEADLINE_S = 5.0
 @app.command()
 def status(
     digest: Annotated[
-        bool, typer.Option("--digest", help="Compare hashes of the nodes' state.")
+        bool,
+        typer.Option("--digest", help="Compare the nodes' state digests to detect divergence."),
     ] = False,
     profile: ProfileOption = None,
     as_json: JsonOption = False,
@@ -48,7 +49,7 @@ def status(
     strangers = [node for node in answering if node["ledger_id"] != ledger_id.hex()]
     if strangers:
         raise CommandFailed(
-            f"{strangers[0]['address']} serves another ledger, {strangers[0]['ledger_id']}.",
+            f"{strangers[0]['address']} serves a different ledger: {strangers[0]['ledger_id']}.",
             advice="Check the profile's endpoints and genesis.",
         )
     leader = next((node["raft_id"] for node in answering if node["role"] == "leader"), None)
@@ -106,7 +107,7 @@ def compare_digests(nodes: list[dict[str, Any]], node_count: int) -> tuple[bool 
         return False, " State digests DIFFER at one sequence number."
     if len(found) > 1:
         places = ", ".join(f"node {each['raft_id']} at {each['next_sequence']}" for each in nodes)
-        return None, f" State digests cannot be compared yet: {places}. Ask again."
+        return None, (f" State digests cannot be compared yet: {places}. Try again.")
     if len(nodes) < min(2, node_count):
         return None, " No state digests to compare."
     return True, " State digests agree."

@@ -29,21 +29,29 @@ from tallystick.texts.timestamps import format_instant
 from tallystick_ledger.encoding.envelope import Envelope
 from tallystick_ledger.ids import PublicKey
 
-app = typer.Typer(no_args_is_help=True, help="List what auditors read and operators did.")
+app = typer.Typer(
+    no_args_is_help=True, help="Show the audit log of auditor reads and operator actions."
+)
 
 _ID: Final = re.compile(r"\b[0-9a-f]{32}\b")
 _ANSWER_WITHIN_S: Final = 5.0
 _COLUMNS: Final = ("sequence", "operator", "signer")
 
 _LimitOption: TypeAlias = Annotated[
-    int, typer.Option("--limit", "-n", min=1, help="The maximum number to list.")
+    int, typer.Option("--limit", "-n", min=1, help="Maximum number of audit log entries to list.")
 ]
-_OldestOption: TypeAlias = Annotated[bool, typer.Option("--oldest", help="Oldest first.")]
+_OldestOption: TypeAlias = Annotated[
+    bool, typer.Option("--oldest", help="List the oldest entries first.")
+]
 _SinceOption: TypeAlias = Annotated[
-    str, typer.Option(metavar="DATE", help="The start: 2026-12-01 or 2026-12-01T18:00.")
+    str,
+    typer.Option(
+        metavar="DATE", help="Start of the period, such as 2026-12-01 or 2026-12-01T18:00."
+    ),
 ]
 _UntilOption: TypeAlias = Annotated[
-    str, typer.Option(metavar="DATE", help="The end; a day itself is not included.")
+    str,
+    typer.Option(metavar="DATE", help="End of the period, exclusive: a date excludes that day."),
 ]
 
 
@@ -51,12 +59,14 @@ _UntilOption: TypeAlias = Annotated[
 def reads(
     options: Options,
     account: Annotated[
-        str, typer.Option("--account", "-a", help="Only reads about this account.")
+        str, typer.Option("--account", "-a", help="List only reads of this account.")
     ] = "",
     principal: Annotated[
-        str, typer.Option(help="Only reads about this principal or an account of it.")
+        str, typer.Option(help="List only reads of this principal or its accounts.")
     ] = "",
-    reader: Annotated[str, typer.Option(help="Only reads with this key, by name or hex.")] = "",
+    reader: Annotated[
+        str, typer.Option(help="List only reads made with this key, by name or in hex.")
+    ] = "",
     limit: _LimitOption = 50,
     oldest: _OldestOption = False,
     since: _SinceOption = "",
@@ -70,7 +80,7 @@ def reads(
     """
     period = period_of(since, until, zone)
     if account and principal:
-        raise InvalidArgument("Name an account or a principal, not both.")
+        raise InvalidArgument("--account and --principal are mutually exclusive.")
     with options.session() as opened:
         about: bytes | None = opened.book.account(account) if account else None
         if principal:
@@ -223,7 +233,7 @@ def _missing(opened: Session, trails: Sequence[_Trail]) -> Iterator[str]:
     """Yields a warning for each node whose audit log is missing from the report."""
     for each in trails:
         if each.error is not None:
-            yield f"What {each.address} answered is missing: {each.error.details}"
+            yield (f"Reads served by {each.address} are missing: {each.error.details}")
     client = opened.client
     count = 0 if client.genesis is None else len(client.node_history.newest.members)
     if len(trails) < count:

@@ -15,19 +15,26 @@ from tallystick.errors import InvalidArgument
 app = typer.Typer(no_args_is_help=True, help="Register units, such as USD or tokens.")
 
 _ANSWER_WITHIN_S = 2.0
-_Symbol = Annotated[str, typer.Argument(help="1 to 16 of A-Z 0-9 . - _, such as USD.")]
-_Exponent = Annotated[int, typer.Option(min=0, max=18, help="Decimal places.")]
+_Symbol = Annotated[
+    str, typer.Argument(help="Unit symbol, such as USD: 1 to 16 characters from A-Z 0-9 . - _")
+]
+_Exponent = Annotated[
+    int, typer.Option(min=0, max=18, help="Number of decimal places in the unit.")
+]
 
 
 @app.command()
 def new(
     options: Options,
     symbol: _Symbol,
-    issuer: Annotated[str, typer.Option(help="The principal that may issue it: name or id.")],
+    issuer: Annotated[str, typer.Option(help="Principal that can issue the unit, by name or ID.")],
     exponent: _Exponent = 9,
     settled_in: Annotated[
         str,
-        typer.Option(help="Make it a unit of debts, which are netted and paid in this unit."),
+        typer.Option(
+            help="Settlement unit. Makes the new unit a deferred unit, whose debts are netted "
+            "and then paid in this one."
+        ),
     ] = "",
 ) -> None:
     """Register a new currency or token. Requires an operator key."""
@@ -53,7 +60,7 @@ def new(
 @app.command()
 def add(
     symbol: _Symbol,
-    unit: Annotated[str, typer.Argument(help="The unit's id.")],
+    unit: Annotated[str, typer.Argument(help="ID of the unit to add.")],
     exponent: _Exponent,
     replace: ReplaceOption = False,
     profile: ProfileOption = None,
@@ -70,9 +77,9 @@ def add(
         registered = opened.registered(entry.id) if is_online else None
         if registered is not None and registered != Measure(symbol, exponent):
             raise InvalidArgument(
-                f"The ledger has this unit as {registered.symbol} with "
+                f"This unit is registered as {registered.symbol} with "
                 f"{counted(registered.exponent, 'decimal')}.",
-                advice="Add it like that.",
+                advice="Add it with that symbol and exponent.",
             )
         opened.book.units[symbol] = entry
         opened.book.save(replace=replace)

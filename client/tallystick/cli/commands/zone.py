@@ -20,19 +20,25 @@ from tallystick_ledger.errors import SavedTextError
 from tallystick_ledger.ids import TimestampNs
 from tallystick_ledger.zones import ZoneTable
 
-app = typer.Typer(no_args_is_help=True, help="Publish time zones for limits.")
+app = typer.Typer(
+    no_args_is_help=True, help="Publish time zones for daily and monthly spending limits."
+)
 
-_Name = Annotated[
-    str, typer.Argument(help="A name of the time-zone database, such as Asia/Shanghai.")
-]
+_Name = Annotated[str, typer.Argument(help="IANA time zone name, such as Asia/Shanghai.")]
 
 
 @app.command()
 def make(
     name: _Name,
-    since: Annotated[str, typer.Option("--from", help="First day, such as 2026-01-01.")],
-    until: Annotated[str, typer.Option("--until", help="Last day, such as 2036-01-01.")],
-    out: Annotated[Path, typer.Option("--out", "-o", help="The file to write.")],
+    since: Annotated[
+        str,
+        typer.Option("--from", help="First date that the offset table covers, such as 2026-01-01."),
+    ],
+    until: Annotated[
+        str,
+        typer.Option("--until", help="Date on which the offset table ends, such as 2036-01-01."),
+    ],
+    out: Annotated[Path, typer.Option("--out", "-o", help="Time zone file to write.")],
     as_json: JsonOption = False,
 ) -> None:
     """Write a time zone's UTC offsets for a date range to a JSON file.
@@ -54,7 +60,7 @@ def make(
 @app.command()
 def publish(
     options: Options,
-    path: Annotated[Path, typer.Argument(help="A file that `tallystick zone make` wrote.")],
+    path: Annotated[Path, typer.Argument(help="Time zone file written by `tallystick zone make`.")],
 ) -> None:
     """Publish a time zone, or a new version of one. Requires an operator key."""
     name, table = _read(path)
@@ -71,7 +77,10 @@ def show(options: Options, name: _Name) -> None:
     with options.session() as opened:
         (row,) = opened.client.zones([name])
     if row is None:
-        raise CommandFailed(f"There is no zone {name}.", advice="An operator has to publish it.")
+        raise CommandFailed(
+            f"Time zone {name} not found on the ledger.",
+            advice="An operator must publish it first.",
+        )
     spans = row.table.spans()
     options.report(
         {"name": name, "version": row.version, **asdict(row.table)},
@@ -107,7 +116,7 @@ def _read(path: Path) -> tuple[str, ZoneTable]:
         transitions = tuple((TimestampNs(at), offset) for at, offset in read.transitions)
         ends = TimestampNs(read.from_ns), TimestampNs(read.horizon_ns)
         return read.name, ZoneTable(*ends, read.first_offset_s, transitions)
-    raise CommandFailed(f"{found}.", advice="Make the file with `tallystick zone make`.")
+    raise CommandFailed(f"{found}.", advice="Create the file with `tallystick zone make`.")
 
 
 def _offset(seconds: int) -> str:

@@ -26,5 +26,6 @@ __all__ = [
 ]
 
 ReplaceOption: TypeAlias = Annotated[
-    bool, typer.Option("--replace", help="Replace the entry if the name exists.")
+    bool,
+    typer.Option("--replace", help="Replace the address book entry if the name already exists."),
 ]

@@ -25,7 +25,8 @@ class AmountCommand(TyperCommand):
         for before, word in pairwise(["", *args]):
             if _NEGATIVE.match(word) and not before.startswith("-"):
                 raise InvalidArgument(
-                    f"{word!r} is below zero.",
-                    advice="Amounts are not: the command says which way the money goes.",
+                    f"Invalid amount: {word!r} is negative.",
+                    advice="Use a positive amount. The command determines the direction of the "
+                    "payment.",
                 )
         return super().parse_args(ctx, args)

@@ -56,7 +56,7 @@ def collect(
             if lines != text.splitlines():
                 write_text(path, "\n".join(lines) + "\n")
     except OSError as error:
-        raise ConfigurationError(f"{path} cannot be written: {error.strerror}.") from error
+        raise ConfigurationError(f"Failed to write {path}: {error.strerror}.") from error
     return {
         subject: [approval for (other, _), approval in found.items() if other == subject]
         for subject in approvals
@@ -80,7 +80,7 @@ def _parse(
         if not words or words.startswith("#"):
             continue
         parts = _LINE.fullmatch(words)
-        problem = "is no approval" if parts is None else ""
+        problem = ("is not a valid approval") if parts is None else ""
         if parts is not None:
             subject = Subject(map(int, parts[3].split(","))) if parts[3] else VERSION
             key = PublicKey(bytes.fromhex(parts[4]))
@@ -90,7 +90,7 @@ def _parse(
         if problem:
             raise InvalidArgument(
                 f"{path}, line {number}, {problem}.",
-                advice="Remove the line, or name another file.",
+                advice="Remove the line, or use a different file.",
             )
     return found
 
@@ -105,11 +105,11 @@ def _problem(
         return f"approves version {int(parts[2])} of the rules; the next one is {version}"
     is_by_genesis = bool(subject) or version < THIRD
     if is_by_genesis and approval.key not in genesis.operators:
-        return "is not by an operator in the genesis"
+        return "is not signed by an operator in the genesis"
     message = (
         lost_bytes(genesis.ledger_id, version, subject)
         if subject
         else approval_bytes(genesis.ledger_id, version)
     )
     is_good = is_valid_signature(approval.key, message, approval.signature)
-    return "" if is_good else "has a wrong signature"
+    return "" if is_good else ("has an invalid signature")

@@ -29,8 +29,9 @@ def notice(seconds: float) -> float:
     least = limits.MIN_NOTICE_NS / NS_PER_S
     if seconds < least:
         raise InvalidArgument(
-            f"A card takes effect {least:g} seconds or more after its publication.",
-            advice=f"Write --in {least:g}, or leave it out.",
+            f"Notice period too short: a rate card takes effect at least {least:g} seconds after "
+            "publication.",
+            advice=f"Pass --in {least:g}, or omit the option.",
         )
     return max(seconds, least + _ON_THE_WAY_S)
 
@@ -50,7 +51,7 @@ def check_doubts(book: PriceCatalog, card: Card, models: Sequence[str], *, doubt
         typer.confirm(f"  {listed}\nPublish these prices?", abort=True, err=True)
         return
     raise InvalidArgument(
-        f"Some prices look wrong.\n  {listed}", advice="If they are right, add --doubtful."
+        f"Some prices look implausible.\n  {listed}", advice="If they are correct, add --doubtful."
     )
 
 
@@ -62,7 +63,7 @@ def change_notes(card: Card, changes: Sequence[Card], models: Sequence[str]) -> 
         listed = ", ".join(changed[:3]) + (f" and {len(changed) - 3} more" if changed[3:] else "")
         date = format_instant(later.effective_from_ns).partition("T")[0]
         notes.append(
-            f"the book changes these prices on {date}: {listed}. Run this again then, or add "
+            f"the catalog changes these prices on {date}: {listed}. Run this again then, or add "
             "--later to publish them now"
         )
         card = later
@@ -80,13 +81,13 @@ def gap_notes(book: PriceCatalog, card: Card, models: Sequence[str]) -> list[str
     if not found:
         return []
     listed = ", ".join(found[:3]) + (f" and {len(found) - 3} more" if found[3:] else "")
-    return [f"the book has no price for some long requests, which nobody can bill: {listed}"]
+    return [f"the catalog has no price for some long requests, so they cannot be billed: {listed}"]
 
 
 def odd_names(models: Sequence[str]) -> list[str]:
     """Returns a warning for each model name that a spreadsheet would read as a formula."""
     return [
-        f"a spreadsheet takes the name {model!r} for a formula; exports put a mark in front of it"
+        f"a spreadsheet would read the name {model!r} as a formula; exports escape it with a prefix"
         for model in models
         if for_csv(model) != model
     ]

@@ -71,8 +71,8 @@ def charge_at(
     usage = record.usage if isinstance(record, Capture | Meter) else None
     if found is None or not isinstance(record, Capture | Meter) or usage is None:
         raise InvalidArgument(
-            f"Record {sequence} has no usage that can be priced.",
-            advice="Return an amount instead: tallystick refund.",
+            f"Record {sequence} has no usage to reprice.",
+            advice="Refund an amount instead: tallystick refund.",
         )
     return record, usage, found.timestamp_ns
 

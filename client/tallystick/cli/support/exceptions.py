@@ -27,12 +27,13 @@ def as_command_error(error: BaseException) -> TallystickError | None:
     if isinstance(error, UnicodeEncodeError):
         # Python decodes command-line bytes that are not UTF-8 as lone surrogates.
         return InvalidArgument(
-            f"{error.object!r} is not text in UTF-8.",
-            advice="Have the terminal send UTF-8, and type it again.",
+            f"Argument is not valid UTF-8: {error.object!r}.",
+            advice="Set your terminal's encoding to UTF-8 and try again.",
         )
     if type(error) is LookupError:
         missing = CommandFailed(
-            _message(error), advice="Check the name or id, and that the key (-k) may read it."
+            _message(error),
+            advice="Check the name or ID, and that the key (-k) is allowed to read it.",
         )
         missing.code = "NOT_FOUND"
         return missing

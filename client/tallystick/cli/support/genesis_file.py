@@ -12,6 +12,6 @@ def read_genesis(path: Path) -> Genesis:
     try:
         return Genesis.decode(path.read_bytes())
     except OSError as error:
-        raise ConfigurationError(f"{path} cannot be read: {error.strerror}.") from error
+        raise ConfigurationError(f"Failed to read {path}: {error.strerror}.") from error
     except LedgerError as error:
-        raise ConfigurationError(f"{path} is not a genesis file: {error}.") from error
+        raise ConfigurationError(f"{path} is not a valid genesis file: {error}.") from error

@@ -13,7 +13,7 @@ def id_of(what: str, text: str) -> bytes:
     """
     raw = bytes_of(text)
     if len(raw) != ID_BYTES:
-        raise InvalidArgument(f"{text!r} is not the id of a {what}.", advice=id_advice(text))
+        raise InvalidArgument(f"Invalid {what} ID: {text!r}.", advice=id_advice(text))
     return raw
 
 
@@ -22,7 +22,7 @@ def public_key(text: str) -> PublicKey:
     raw = bytes_of(text)
     if len(raw) != KEY_BYTES:
         raise InvalidArgument(
-            f"{text!r} is not a public key.",
-            advice="It has 64 hexadecimal digits; `tallystick key show` prints it.",
+            f"Invalid public key: {text!r}.",
+            advice="Expected 64 hexadecimal digits, as printed by `tallystick key show`.",
         )
     return PublicKey(raw)

@@ -56,9 +56,10 @@ def key_named(directory: Path, text: str) -> PublicKey:
         return public_key(text.strip())
     except InvalidArgument:
         raise InvalidArgument(
-            f"{text!r} is not the name of a key in {directory / KEYS_DIRECTORY}, "
-            "and not a public key.",
-            advice="`tallystick key list` lists the names. A public key has 64 hexadecimal digits.",
+            f"Key not found: {text!r} is neither a key name in {directory / KEYS_DIRECTORY} nor a "
+            "public key.",
+            advice="Run `tallystick key list` to see the names. A public key has 64 hexadecimal "
+            "digits.",
         ) from None
 
 

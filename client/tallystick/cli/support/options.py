@@ -51,17 +51,22 @@ KeyOption: TypeAlias = Annotated[
     typer.Option(
         "--key",
         "-k",
-        help="The key that signs and reads: a file, or NAME for keys/NAME.key. Default: the key of "
-        "the account's owner if it is in keys/, else the profile's.",
+        help="Key for signing and reading: a file path, or NAME for keys/NAME.key. Default: the "
+        "account owner's key in keys/, or else the profile's key.",
     ),
 ]
 YesOption: TypeAlias = Annotated[
-    bool, typer.Option("--yes", "-y", help="Ask no questions, as about an amount without a unit.")
+    bool,
+    typer.Option(
+        "--yes",
+        "-y",
+        help="Skip confirmation prompts, such as the one for an amount without a unit.",
+    ),
 ]
 ReferenceOption: TypeAlias = Annotated[
     str,
     typer.Option(
-        help="Your own id for it: a number, or a text such as pi_3Nx.",
+        help="Your own reference for this transaction: a number, or a string such as pi_3Nx.",
         show_default=False,
     ),
 ]
@@ -70,15 +75,20 @@ UniqueOption: TypeAlias = Annotated[bool, typer.Option("--unique", hidden=True)]
 IdempotencyKeyOption: TypeAlias = Annotated[
     str | None,
     typer.Option(
-        help="A reference that can be used only once, so that a retry is safe. The ledger "
-        "remembers it for 100 days, unless `tallystick status` says otherwise.",
+        help="Unique reference that makes retries safe: the ledger rejects a second use. "
+        "Remembered for 100 days by default; see `tallystick status`.",
         metavar="KEY",
     ),
 ]
-JsonOption: TypeAlias = Annotated[bool, typer.Option("--json", help="Print one JSON object.")]
+JsonOption: TypeAlias = Annotated[
+    bool, typer.Option("--json", help="Print the result as one JSON object.")
+]
 AmountArgument: TypeAlias = Annotated[
     list[str],
-    typer.Argument(help="12.50 USD, or whole smallest steps without a unit.", metavar="AMOUNT"),
+    typer.Argument(
+        help="Amount with a unit, such as 12.50 USD, or a whole number of minor units.",
+        metavar="AMOUNT",
+    ),
 ]
 
 
@@ -199,7 +209,7 @@ def session(
         except AccessDenied as error:
             names = [held.name for held in keyring.held_keys(directory)]
             if key is None and names:
-                error.advice = f"Add -k NAME. The keys here are {', '.join(names[:_NAMED_KEYS])}."
+                error.advice = f"Add -k NAME. Available keys: {', '.join(names[:_NAMED_KEYS])}."
             raise
 
 

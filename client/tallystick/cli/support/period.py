@@ -22,32 +22,39 @@ from tallystick_ledger.ids import AccountId, NameId, PrincipalId, grant_account
 FILE_NAME: Final = "tallystick-statements.sqlite"
 
 AccountsOption: TypeAlias = Annotated[
-    list[str] | None, typer.Option("--account", "-a", help="An account, by name or id; repeatable.")
+    list[str] | None,
+    typer.Option("--account", "-a", help="Account to include, by name or ID. Repeatable."),
 ]
 PrincipalOption: TypeAlias = Annotated[
     str,
-    typer.Option("--principal", help="All its accounts in the address book, and its grants."),
+    typer.Option(
+        "--principal",
+        help="Include this principal's accounts in the address book, and the grants it sponsors.",
+    ),
 ]
 FromOption: TypeAlias = Annotated[
     str,
     typer.Option(
         "--from",
         metavar="DATE",
-        help="Start of the period: 2026-12-01 or 2026-12-01T18:00. Default: everything.",
+        help="Start of the period, such as 2026-12-01 or 2026-12-01T18:00. Default: the "
+        "beginning of the history.",
     ),
 ]
 ToOption: TypeAlias = Annotated[
     str,
     typer.Option(
-        "--to", metavar="DATE", help="End of the period: the first day after it. Default: now."
+        "--to",
+        metavar="DATE",
+        help="End of the period, exclusive: the first day after it. Default: now.",
     ),
 ]
 ZoneOption: TypeAlias = Annotated[
     str,
-    typer.Option("--zone", help="Time zone of days and months, such as Europe/Berlin."),
+    typer.Option("--zone", help="Time zone for dates and times, such as Europe/Berlin."),
 ]
 RebuildOption: TypeAlias = Annotated[
-    bool, typer.Option("--rebuild", help="Read everything from the ledger again.")
+    bool, typer.Option("--rebuild", help="Rebuild the local history cache from the ledger.")
 ]
 
 
@@ -71,8 +78,8 @@ def period_of(start: str, end: str, zone: str) -> Period:
     to_ns = parse_instant(end, found) if end else LAST_NS
     if from_ns >= to_ns:
         raise InvalidArgument(
-            "The period is empty: its end is not after its start.",
-            advice="The last date is not part of it: June is 2026-06-01 to 2026-07-01.",
+            "The period is empty: its end must be after its start.",
+            advice="The end date is exclusive: June is 2026-06-01 to 2026-07-01.",
         )
     return Period(from_ns, to_ns, found)
 
@@ -101,13 +108,13 @@ def accounts_of(opened: Session, accounts: list[str] | None, principal: str) -> 
         mine += [grant_account(each.terms.grant) for each in _given_by(opened, owner)]
         if not mine:
             raise InvalidArgument(
-                f"This key may read no account of {principal} in the address book.",
-                advice="Add the account (tallystick account add), name it (--account), or use "
-                "a key of its owner (--key).",
+                f"The address book has no account of {principal} that this key can read.",
+                advice="Add the account (tallystick account add), pass it with --account, or use "
+                "the owner's key (--key).",
             )
         found += mine
     if not found:
-        raise InvalidArgument("No account is named.", advice="Add --account or --principal.")
+        raise InvalidArgument("No account was specified.", advice="Add --account or --principal.")
     return list(dict.fromkeys(found))
 
 
@@ -126,8 +133,8 @@ def exported_of(
         measure = opened.measure(state.unit)
         if measure is None:
             raise InvalidArgument(
-                f"The address book does not know the unit {state.unit.hex()} and its decimals.",
-                advice="Add it: tallystick unit add.",
+                f"Unit {state.unit.hex()} is not in the address book, so its decimals are unknown.",
+                advice="Add it with `tallystick unit add`.",
             )
         yield Exported(
             account,

@@ -38,22 +38,23 @@ def _unknown(book: PriceCatalog, source: str, provider: str, model: str) -> Tall
     if refused:
         first = refused[0]
         return UnknownModel(
-            f"The book {source} has no readable price for {model}: {first.what} is "
+            f"Price catalog {source} has no valid price for {model}: {first.what} is "
             f"{first.literal!r}, and {first.reason.value}.",
-            advice=f"`tallystick prices import {for_shell(source)}` lists all that it refused.",
+            advice=f"Run `tallystick prices import {for_shell(source)}` to list all rejected "
+            "entries.",
         )
     if provider not in book.providers:
         near = did_you_mean(provider, book.providers) or "."
         return UnknownModel(
-            f"The book {source} has no prices of {provider}{near}",
-            advice=f"`tallystick prices providers {for_shell(source)}` lists whose it has.",
+            f"Price catalog {source} has no prices for provider {provider}{near}",
+            advice=f"Run `tallystick prices providers {for_shell(source)}` to list its providers.",
         )
     models = {model for card in book.cards if card.provider == provider for model in card.models}
     near = did_you_mean(model, models) or "."
     command = f"tallystick prices models {for_shell(source)} {for_shell(provider)}"
     return UnknownModel(
-        f"The book {source} has no prices of {provider} for {model}{near}",
-        advice=f"`{command}` lists the models.",
+        f"Price catalog {source} has no prices of {provider} for {model}{near}",
+        advice=f"Run `{command}` to list the models.",
     )
 
 
@@ -75,20 +76,24 @@ def _explain(error: Unpriced, book: PriceCatalog, source: str) -> None:
     ]
     if error.reason is UnpricedReason.NO_REGION:
         known = f"only for {', '.join(regions)}" if regions else "for no region"
-        error.advice = f"The book has prices of its own {known}; --region '' takes the usual ones."
+        error.advice = (
+            f"The catalog has regional prices {known}; pass --region '' for the default prices."
+        )
     elif lost:
         item = lost[0]
         why = f"{item.what} is {item.literal}: {item.reason.value}"
-        error.advice = f"The book has a price that was refused. {why}."
+        error.advice = f"The catalog's price for this meter was rejected on import. {why}."
     elif meter is not None and (parent := nearest_priced(meter, priced)):
-        error.advice = f"--same-as-parents bills {meter.label} like {parent.label}."
+        error.advice = (
+            f"Pass --same-as-parents to bill {meter.label} at the price of {parent.label}."
+        )
     elif unknown := _unknown_field(book, error):
-        error.advice = f"Its field {unknown} prices nothing that is known here; is it misspelt?"
+        error.advice = f"The model's price field {unknown} matches no known meter. Is it misspelt?"
     else:
         words = [for_shell(each) for each in (source, error.provider, error.model)]
         error.advice = (
-            f"`tallystick prices models {words[0]} {words[1]} --model {words[2]}` shows what it "
-            f"prices; its tiers are {', '.join(tiers) or 'none'}."
+            f"Run `tallystick prices models {words[0]} {words[1]} --model {words[2]}` to see the "
+            f"model's prices. Its tiers are {', '.join(tiers) or 'none'}."
         )
 
 

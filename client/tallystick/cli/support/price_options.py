@@ -34,25 +34,39 @@ from tallystick_ledger.errors import SavedTextError
 from tallystick_ledger.ids import NO_ID, NameId
 from tallystick_ledger.records import ServedUsage
 
-BOOK_HELP: Final = "A table of yours in CSV or TOML; litellm, genai, or a file of either kind."
+BOOK_HELP: Final = (
+    "Price catalog: `litellm` or `genai` for a bundled one, a file in either format, or your own "
+    "CSV or TOML price table."
+)
 _EPOCH: Final = dt.datetime(1970, 1, 1, tzinfo=dt.UTC)
 _NS_PER_US: Final = 1_000
 
 RepairOption: TypeAlias = Annotated[
-    bool, typer.Option("--repair", help="Take the nearest price for inexact ones.")
+    bool,
+    typer.Option(
+        "--repair",
+        help="Round catalog prices that cannot be represented exactly to the nearest valid price.",
+    ),
 ]
 FreeZerosOption: TypeAlias = Annotated[
     bool,
     typer.Option(
-        "--free-zeros", help="Treat zero prices as free, unless something contradicts it."
+        "--free-zeros",
+        help="Treat a price of zero as free, unless other catalog data contradicts it.",
     ),
 ]
 SameAsOption: TypeAlias = Annotated[
-    bool, typer.Option("--same-as-parents", help="Bill a meter without a price like its parent.")
+    bool,
+    typer.Option(
+        "--same-as-parents", help="Bill a meter that has no price at the price of its parent meter."
+    ),
 ]
 AsWrittenOption: TypeAlias = Annotated[
     bool,
-    typer.Option("--as-written", help="Leave out announced changes that the book does not have."),
+    typer.Option(
+        "--as-written",
+        help="Use the catalog as written, without adding announced price changes that it lacks.",
+    ),
 ]
 UsageOption: TypeAlias = Annotated[
     str, typer.Option(help="input=1200,cache_read=8000,output=80", metavar="USAGE")
@@ -60,15 +74,15 @@ UsageOption: TypeAlias = Annotated[
 AnswerOption: TypeAlias = Annotated[
     Path | None,
     typer.Option(
-        help="An API's JSON answer (OpenAI, Anthropic, Gemini, Bedrock, OpenTelemetry): what it "
-        "says of usage, model and tier."
+        help="File with a provider's JSON response (OpenAI, Anthropic, Gemini, Bedrock or "
+        "OpenTelemetry) to read the usage, model and tier from."
     ),
 ]
 NullsOption: TypeAlias = Annotated[
     bool,
     typer.Option(
         "--null-details-are-none",
-        help="With --answer: null where tokens are split means that there is nothing to split.",
+        help="Treat null token breakdowns in the --answer response as zero.",
     ),
 ]
 FreeOption: TypeAlias = Annotated[
@@ -76,12 +90,14 @@ FreeOption: TypeAlias = Annotated[
     typer.Option(
         "--free",
         metavar="FIELD",
-        help="With --answer: a field that costs nothing, as the refusal names it; repeatable.",
+        help="Usage field in the --answer response to treat as free, named as in the error "
+        "message. Repeatable.",
     ),
 ]
 
 USED_OPTION: Final = typer.Option(
-    help="How much of a meter, by its id, once for each.", metavar="METER=QUANTITY"
+    help="Quantity used of one meter, given by its ID. Repeat it for each meter.",
+    metavar="METER=QUANTITY",
 )
 
 
@@ -97,7 +113,8 @@ def read_served(used: list[str], tier: str, region: str) -> ServedUsage:
         meter = NameId(id_of("meter", name))
         if not (quantity.isascii() and quantity.isdigit()) or meter in counted:
             raise InvalidArgument(
-                f"{text!r} is not a usage.", advice="Write METER=QUANTITY, each meter once."
+                f"Invalid usage: {text!r}.",
+                advice="Expected METER=QUANTITY, with each meter at most once.",
             )
         counted[meter] = int(quantity)
     lines = tuple(sorted(counted.items()))
@@ -131,7 +148,9 @@ def read_used(
         UsageRefused: The response's usage is ambiguous.
     """
     if bool(usage) == (answer is not None):
-        raise InvalidArgument("Give the usage once.", advice="Give --usage or --answer.")
+        raise InvalidArgument(
+            "Exactly one source of usage is required.", advice="Pass either --usage or --answer."
+        )
     if answer is None:
         return parse_usage(usage), None
     reading = read_answer(answer, options)
@@ -151,7 +170,7 @@ def model_notes(reading: Reading | None, priced: str) -> list[str]:
     answered = "" if reading is None else reading.model
     if not answered or bare_name(answered) == bare_name(priced):
         return []
-    return [f"the answer is of {answered}; the price is that of {priced}"]
+    return [f"the response is from {answered}, but was priced as {priced}"]
 
 
 def check_split(reading: Reading | None, priced: Iterable[str]) -> None:
@@ -164,7 +183,7 @@ def check_split(reading: Reading | None, priced: Iterable[str]) -> None:
     found = sorted(hidden & set(priced))
     if found:
         error = UsageRefused(
-            UsageReason.NULL_DETAILS, f"Some tokens may be {found[0]}, which has its own price"
+            UsageReason.NULL_DETAILS, f"Some tokens may be {found[0]}, which is priced separately"
         )
         error.advice = _ADVICE[UsageReason.NULL_DETAILS]
         raise error
@@ -205,7 +224,7 @@ def read_answer(path: Path, options: ResponseOptions | None = None) -> Reading:
     try:
         body = _one_answer(text)
     except SavedTextError as error:
-        raise InvalidArgument(f"{path} cannot be read: {error}.") from error
+        raise InvalidArgument(f"Failed to read {path}: {error}.") from error
     try:
         reading = read_usage(body, null_details_are_none=True, free=options.free)
     except UsageRefused as error:
@@ -214,12 +233,12 @@ def read_answer(path: Path, options: ResponseOptions | None = None) -> Reading:
     return replace(reading, unstated=frozenset()) if options.nulls_are_none else reading
 
 
-_BY_HAND: Final = "Give the counts yourself: --usage input=1200,output=80."
+_BY_HAND: Final = "Pass the counts manually: --usage input=1200,output=80."
 _ADVICE: Final = {
-    UsageReason.UNREAD: "If it costs nothing, add `--free {field}`. Else give the counts "
-    "yourself: --usage input=1200,output=80.",
-    UsageReason.OTHER_MODEL: "Price the tokens of each model by themselves: --usage and --model.",
-    UsageReason.NULL_DETAILS: "If there is nothing to split, add --null-details-are-none.",
+    UsageReason.UNREAD: "If the field is free, add `--free {field}`. Otherwise pass the counts manually: --usage "
+    "input=1200,output=80.",
+    UsageReason.OTHER_MODEL: "Price each model's tokens separately with --usage and --model.",
+    UsageReason.NULL_DETAILS: "If null means zero here, add --null-details-are-none.",
 }
 
 
@@ -235,16 +254,20 @@ def _one_answer(text: str) -> dict[str, Any]:
         answer = join_events(each for each in map(_object, events) if each)
         if answer is None:
             raise SavedTextError(
-                "it is not the whole stream of one answer; the last event has the counts"
+                "it is not the complete stream of one response; the last event carries the usage"
             )
         return dict(answer)
     if len(lines) > 1 and all(map(_object, lines)):
-        raise SavedTextError(f"it holds {len(lines)} answers, one a line; save one as a file")
+        raise SavedTextError(
+            f"it contains {len(lines)} responses, one per line; save a single response to a file"
+        )
     body = parse_json(text)
     if isinstance(body, list):
-        raise SavedTextError(f"it is a list of {len(body)} values; save one answer as a file")
+        raise SavedTextError(
+            f"it is a list of {len(body)} values; save a single response to a file"
+        )
     if not isinstance(body, dict):
-        raise SavedTextError("it is JSON, but not an object, as answers are")
+        raise SavedTextError("it is valid JSON, but a response must be an object")
     return body
 
 

@@ -10,7 +10,7 @@ from tallystick.texts.escaping import TEXT_SUFFIX
 from tallystick_ledger.results import Effect
 
 RawOption: TypeAlias = Annotated[
-    bool, typer.Option("--raw", help="Print every field, with ids and smallest steps.")
+    bool, typer.Option("--raw", help="Print every field, with raw IDs and amounts in minor units.")
 ]
 
 # Record fields that can exceed 2^53, in addition to nanosecond times.

@@ -57,8 +57,13 @@ def explain(opened: Session, error: RecordRefused) -> None:
         elif error.refusal is Code.NOT_PAYEE:
             _name_payee(error, posted.record)
         elif error.refusal is Code.KEY_NOT_FOUND and isinstance(posted.record, Limit):
-            error.details = "The principal has no SPEND key like this; limits are for SPEND keys."
-            error.advice = "Make one: tallystick key add NAME --scope spend. Or limit an account."
+            error.details = (
+                "SPEND key not found for this principal. Key limits apply to SPEND keys."
+            )
+            error.advice = (
+                "Create one with `tallystick key add NAME --scope spend`, or set the limit on an "
+                "account."
+            )
     except TallystickError:
         return  # keep the original error
 
@@ -86,7 +91,7 @@ def _name_owner(opened: Session, error: RecordRefused, record: Record | Raw) -> 
         account = _account(opened, record) or AccountId(NO_ID)
         name = opened.book.account_name(account)
     if not any(account):
-        error.advice = "Add -k NAME. `tallystick key list` lists the keys."
+        error.advice = "Add -k NAME. Run `tallystick key list` to see the keys."
         return
     signer = find_signer(opened, owner_of(account))
     if signer is None:
@@ -94,7 +99,7 @@ def _name_owner(opened: Session, error: RecordRefused, record: Record | Raw) -> 
         # `tallystick account open` names accounts after their owners.
         owner = name.partition(".")[0]
         example = owner if owner in opened.book.principals else "NAME"
-        error.advice = f"Add that key: -k {example}."
+        error.advice = f"Pass the owner's key: -k {example}."
     elif signer.public_key != opened.client.signer.public_key:
         owner = opened.book.principal_name(signer.principal)
         used = keyring.key_name(opened.directory, opened.client.signer.public_key)
@@ -109,14 +114,14 @@ def _name_earlier_use(opened: Session, error: RecordRefused, record: Record) -> 
             f"This reference was already used by record {earlier.sequence}, at "
             f"{moment(earlier.timestamp_ns)}. Nothing has changed."
         )
-        error.advice = f"Check that it is the one you meant: tallystick show {earlier.sequence}"
+        error.advice = f"To check that record: tallystick show {earlier.sequence}"
 
 
 def _name_payee(error: RecordRefused, record: Record | Raw) -> None:
     if isinstance(record, Refund | Reprice):
         error.advice = (
-            f"Only the payee can refund. To ask for a refund: "
-            f"tallystick dispute open {record.cited} AMOUNT"
+            "Only the payee can refund. To request a refund: tallystick dispute open "
+            f"{record.cited} AMOUNT"
         )
     elif isinstance(record, DisputeAnswer | PayClaim):
         error.advice = "Sign with a key of the payee: -k NAME."

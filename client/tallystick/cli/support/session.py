@@ -90,7 +90,7 @@ class Session:
         if amount.symbol and unit is not None and not self._names(amount.symbol, unit):
             held = unit.hex() if measure is None else measure.symbol
             raise InvalidArgument(
-                f"{holder} {held}, not {amount.symbol}.", advice=f"Write the amount in {held}."
+                f"{holder} {held}, not {amount.symbol}.", advice=f"Give the amount in {held}."
             )
         if not amount.symbol and amount.steps and self.asks:
             _ask_about_steps(amount.steps, unit, measure)
@@ -105,7 +105,9 @@ class Session:
         text = _without_repeated_unit(words)
         parsed = parse_amount(text, self.book.exponents)
         if not parsed.symbol:
-            raise InvalidArgument(f"{text!r} has no unit.", advice=f"Write the unit: {text} USD.")
+            raise InvalidArgument(
+                f"Amount {text!r} has no unit.", advice=f"Add the unit, as in {text} USD."
+            )
         return parsed
 
     def amount_beside(
@@ -131,8 +133,8 @@ class Session:
         read = self.amount([text, amount.symbol], account)
         if read.steps > amount.steps:
             raise InvalidArgument(
-                f"{option} {text} means {text} {amount.symbol}, which is more than AMOUNT.",
-                advice=f"If that is right, write the unit: {option} '{text} {amount.symbol}'.",
+                f"{option} {text} is read as {text} {amount.symbol}, which exceeds AMOUNT.",
+                advice=f"If that is intended, add the unit: {option} '{text} {amount.symbol}'.",
             )
         return read
 
@@ -304,7 +306,7 @@ def room_for_keys(opened: Session) -> list[tuple[str, str]]:
     count = len(afterwards(opened.client.keys, ()))
     if count < _MANY_KEYS:
         return []
-    advice = "revoke those that you do not need, and see the page on keys for the caps"
+    advice = "revoke those that you do not need, and see the keys guide for the limits"
     return [("keys so far", f"{count}, ended ones included: {advice}")]
 
 

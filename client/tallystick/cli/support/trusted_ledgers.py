@@ -54,7 +54,7 @@ class TrustedLedgers:
             self._own = None  # with --genesis, the command needs no profile
         if not (self.given or self._own or self._introduced):
             raise ConfigurationError(
-                "The profile names no genesis.", advice="Name the file with --genesis."
+                "The profile has no genesis file.", advice="Pass one with --genesis."
             )
 
     def pick(self, origins: Sequence[tuple[Path, str]]) -> list[Genesis]:
@@ -71,7 +71,7 @@ class TrustedLedgers:
             if origin not in known:
                 raise CommandFailed(
                     f"{file} is a receipt of another ledger: {origin}, not {' or '.join(known)}.",
-                    advice="Name that ledger's genesis: --genesis. Or add a payee on that ledger "
+                    advice="Pass that ledger's genesis file with --genesis, or add a payee on it "
                     "to the address book: tallystick introduce FILE.",
                 )
         return [known[origin] for _, origin in origins]
@@ -85,7 +85,9 @@ class TrustedLedgers:
         fitting = {origin_of(each) for each in known if each and destination.is_on(each.ledger_id)}
         if len(fitting) > 1:
             raise CommandFailed(
-                f"The payment may be for {' or '.join(sorted(fitting))}.", advice=PROBABLY_FORGED
+                "The payment's destination ledger is ambiguous: it could be "
+                f"{' or '.join(sorted(fitting))}.",
+                advice=PROBABLY_FORGED,
             )
 
     def history(

@@ -104,7 +104,7 @@ def read_usage(
     check_all_read(answer, counts.read)
     if is_batch:
         if reading.tier not in {STANDARD, BATCH}:
-            detail = f"a batch, served at {reading.tier}"
+            detail = f"a batch result with service tier {reading.tier}"
             raise UsageRefused(UsageReason.CONTRADICTS, detail)
         reading = replace(reading, tier=BATCH)
     return reading
@@ -129,7 +129,9 @@ def detect(body: Mapping[str, object]) -> Dialect:
             key for key, each in body.items() if isinstance(each, Mapping) and has_counts(each)
         ]
         if inside:
-            raise UsageRefused(UsageReason.UNKNOWN_SHAPE, f"An answer in {inside[0]}", inside[0])
+            raise UsageRefused(
+                UsageReason.UNKNOWN_SHAPE, f"A response nested in {inside[0]}", inside[0]
+            )
         raise UsageRefused(UsageReason.NO_USAGE)
     found = _of_usage(usage) if isinstance(usage, Mapping) else None
     if found is None and isinstance(usage, Mapping) and body.get("type") == "message":

@@ -33,7 +33,9 @@ _ALL: Final = (
     "output_tokens",
 )
 _OF_THE_MESSAGE: Final = frozenset({"message", "fallback_message"})
-_PART_NOTE: Final = "this is the end of a stream; its tier and speed stand in its first event"
+_PART_NOTE: Final = (
+    "this is only the last event of a stream; the tier and speed are in its first event"
+)
 _ON_TOP: Final = frozenset({"compaction", "advisor_message"})
 
 
@@ -48,7 +50,9 @@ def read(body: Counts) -> Reading:
         notes = (_PART_NOTE,)
         if usage.optional("cache_creation_input_tokens") and not usage.has("cache_creation"):
             where = usage.where("cache_creation")
-            raise UsageRefused(UsageReason.PART, f"The end of a stream, without {where}", where)
+            raise UsageRefused(
+                UsageReason.PART, f"The last event of a stream, without {where}", where
+            )
     made = usage.needed("output_tokens", UsageReason.NO_OUTPUT_COUNT)
     thinking = usage.inner("output_tokens_details").optional("thinking_tokens")
     used = Usage(
@@ -109,7 +113,7 @@ def _on_top(usage: Counts, model: str) -> list[Usage]:
             each.refuse(UsageReason.UNREAD, "type", f"{each.where('type')}={kind!r}")
     for key, listed in of_the_message.items():
         if iterations and listed != usage.optional(key):
-            detail = f"{usage.where(key)}={usage.optional(key)}, its iterations {listed}"
+            detail = f"{usage.where(key)}={usage.optional(key)}, but its iterations sum to {listed}"
             raise UsageRefused(UsageReason.TOTAL_MISMATCH, detail, usage.where(key))
     return on_top
 

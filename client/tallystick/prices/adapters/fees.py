@@ -22,10 +22,12 @@ from tallystick.prices.errors import UsageReason
 from tallystick.prices.meters import Meter
 
 CONTAINER_NOTE: Final = (
-    "each container that ran code counts as a session of its own; one that an earlier answer had "
-    "started is billed once by the provider"
+    "each container that ran code is counted as a new session, but the provider bills a "
+    "container reused from an earlier response only once"
 )
-SEARCH_NOTE: Final = "each search counts; what the provider gives for free every day is not known"
+SEARCH_NOTE: Final = (
+    "every search is counted; the provider's free daily quota is not taken into account"
+)
 
 # Output items that cost nothing beyond their tokens, including client-side and third-party (MCP)
 # tools.
@@ -125,7 +127,9 @@ def of_chat(body: Counts, usage: Counts, details: Counts) -> dict[Meter, int]:
     given = details.with_nulls_absent()
     searches = agreed((tools, "web_search_requests"), (given, "web_search_requests"))
     if _SEARCHING.search(body.text("model")) and not searches:
-        body.refuse(UsageReason.UNREAD, "model", f"{body.text('model')} searches for each answer")
+        body.refuse(
+            UsageReason.UNREAD, "model", f"{body.text('model')} searches the web for every response"
+        )
     for choice in body.items("choices"):
         message = choice.part("message")
         cited = [each.text("type") for each in message.items("annotations")]
@@ -184,7 +188,7 @@ def of_gemini(body: Counts, usage: Counts, model: str, tool_tokens: int) -> dict
                 found.refuse(UsageReason.UNREAD, key)
     if not queries and not maps and not billed:
         if any(_CITES_A_SEARCH in each for each in _texts(body)):
-            body.refuse(UsageReason.UNREAD, "candidates", "candidates: a search, and no count")
+            body.refuse(UsageReason.UNREAD, "candidates", "candidates: a search without a count")
         return {}
     generation = model.rpartition("/")[2].removeprefix("gemini-")[:1]
     if tool_tokens or not (billed or generation.isdigit()):

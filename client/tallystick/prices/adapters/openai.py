@@ -93,7 +93,9 @@ def read_responses(body: Counts) -> Reading:
     says_how = usage.has("output_tokens_details") or usage.has("output_token_details")
     if is_transcription and given and not details.has("audio_tokens"):
         where = usage.where("input_token_details")
-        raise UsageRefused(UsageReason.AMBIGUOUS_OVERLAP, f"audio and prompt: no {where}", where)
+        raise UsageRefused(
+            UsageReason.AMBIGUOUS_OVERLAP, f"audio and text input, without {where}", where
+        )
     of_images = details.has("image_tokens") and not details.has("cached_tokens")
     if kind.startswith("speech."):
         counts[Meter.OUTPUT_AUDIO] = made
@@ -204,7 +206,7 @@ def _written(usage: Counts, details: Counts) -> tuple[int, dict[Meter, int]]:
         Meter.CACHE_WRITE_12H: openai.optional("ttl_12h_tokens"),
     }
     openai.optional("ttl_30m_tokens")  # the default lifetime
-    usual = rest(written, sum(by_life.values()), "written tokens by how long they stay")
+    usual = rest(written, sum(by_life.values()), "cache write tokens by lifetime")
     return written, {Meter.CACHE_WRITE: usual, **by_life}
 
 
@@ -229,7 +231,7 @@ def _cached_parts(
     """Returns the cached audio, image and video token counts."""
     matters = any(parts.values()) and cached + written > 0
     if matters and (written or not details.has("cached_tokens_details")):
-        raise UsageRefused(UsageReason.AMBIGUOUS_OVERLAP, "cached tokens and other than text")
+        raise UsageRefused(UsageReason.AMBIGUOUS_OVERLAP, "cached tokens and non-text tokens")
     split = (details if matters else details.with_nulls_absent()).inner("cached_tokens_details")
     found = {_CACHED[meter]: split.optional(key) for key, meter in _INPUT.items()}
     _check_text(split, cached - sum(found.values()))

@@ -104,7 +104,7 @@ def _tier(attributes: Counts) -> str:
     for asked in (_ASKED, f"gen_ai.{_ASKED}"):
         is_known = any(attributes.has(key) for _, key in given)
         if tier_of(attributes.text(asked)) != STANDARD and not is_known:
-            attributes.refuse(UsageReason.UNREAD, asked, f"{asked}, and no {_TIER}")
+            attributes.refuse(UsageReason.UNREAD, asked, f"{asked} without {_TIER}")
     return tier_among(*given, (attributes, f"{PREFIX}service_tier"), (attributes, f"{PREFIX}speed"))
 
 

@@ -76,12 +76,15 @@ impl State {
     pub(super) fn decode_card(&mut self, row: &[u8]) -> Decoded {
         let row = CardRow::decode(row)?;
         let count = usize::from(row.meter_count);
-        require(count <= MAX_LENGTH_METERS, "a card with too many meters")?;
+        require(count <= MAX_LENGTH_METERS, "rate card has too many meters")?;
         let (length_meters, unused) = row.length_meters.split_at(count);
         let are_listed = is_ascending(length_meters)
             && !length_meters.contains(&ZERO_ID)
             && unused.iter().all(|meter| *meter == ZERO_ID);
-        require(are_listed, "meters of a card are not ascending")?;
+        require(
+            are_listed,
+            "rate card meters must be nonzero, ascending and zero-padded",
+        )?;
         let card = Card {
             id: row.card,
             owner: self.find_principal(row.owner)?,
@@ -104,7 +107,7 @@ impl State {
         };
         require(
             (1..=4_096).contains(&card.line_count),
-            "a card of impossible length",
+            "rate card line count must be 1 to 4096",
         )?;
         self.insert_card(card);
         Ok(())
@@ -115,7 +118,7 @@ impl State {
         let card = self.cards.find(row.card);
         let line = PriceLine {
             id: row.line,
-            card: card.ok_or_else(|| RowError("a line of a card that is not there".to_owned()))?,
+            card: card.ok_or_else(|| RowError("rate card not found for price line".to_owned()))?,
             index: row.index,
             model: row.model,
             meter: row.meter,
@@ -139,7 +142,7 @@ impl State {
                 && follows == (line.same_as != ZERO_ID)
                 && (line.flags == 0) == (line.price != 0)
                 && line.window.is_valid(),
-            "a price line that no rule lets be",
+            "price line has invalid flags, price or time window",
         )?;
         lines.push(line);
         Ok(())
@@ -152,7 +155,7 @@ impl State {
             let expected = self.cards.get(line.card).lines.len() as u32;
             require(
                 line.index == expected,
-                "a card lacks a line, or has one twice",
+                "rate card has a missing or duplicate price line",
             )?;
             self.insert_price_line(line);
         }
@@ -181,17 +184,21 @@ impl State {
         require(
             is_debt == (terms.debt_limit > 0)
                 && (is_debt || terms.overrun == Overrun::Cap || terms.beyond == 0),
-            "a debt that no payer has signed for",
+            "hold terms have a debt limit or overrun amount that the overrun mode does \
+                 not allow",
         )?;
         let are_lists = is_ascending(&terms.tiers) && is_ascending(&terms.regions);
-        require(are_lists, "names in the terms of a hold are not ascending")?;
+        require(
+            are_lists,
+            "tiers or regions in hold terms are not ascending",
+        )?;
         let at = priced.binary_search_by_key(&terms.hold, |(hold, _)| *hold);
-        let at = at.map_err(|_| RowError("terms of no priced hold".to_owned()))?;
+        let at = at.map_err(|_| RowError("priced hold not found for terms row".to_owned()))?;
         let (_, is_quote) = priced.remove(at);
         let terms = Terms { is_quote, ..terms };
         let slot = self.insert_terms(terms);
         let hold: Option<Slot> = self.holds.find(terms.hold);
-        let hold = hold.ok_or_else(|| RowError("terms of no hold".to_owned()))?;
+        let hold = hold.ok_or_else(|| RowError("hold not found for terms row".to_owned()))?;
         self.holds.get_mut(hold).terms = slot;
         self.require_card_of(hold, &terms)
     }
@@ -220,11 +227,14 @@ impl State {
 
     pub(super) fn decode_mandated_hold(&mut self, row: &[u8]) -> Decoded {
         let row = MandatedHoldRow::decode(row)?;
-        let missing = || RowError("a mandate of a hold without terms".to_owned());
+        let missing = || RowError("terms not found for a hold placed under a mandate".to_owned());
         let slot = self.terms.find(row.hold).ok_or_else(missing)?;
         let terms = self.terms.get_mut(slot);
         let may_be = row.mandate != ZERO_ID && terms.overrun != Overrun::Debt;
-        require(may_be, "a debt or a hold by no mandate")?;
+        require(
+            may_be,
+            "hold placed under a mandate has a zero mandate ID or allows debt",
+        )?;
         terms.mandate = row.mandate;
         Ok(())
     }
@@ -243,6 +253,9 @@ impl State {
         } else {
             card.is_some_and(|card| card.life.is_published)
         };
-        require(!may_pay || has_prices, "an open hold without its prices")
+        require(
+            !may_pay || has_prices,
+            "published rate card or quote not found for a capturable hold",
+        )
     }
 }

@@ -35,7 +35,10 @@ impl State {
             status: row.status,
         };
         self.require_pinnable(claim.payer, claim.payee)?;
-        require(claim.checked_rest().is_some(), "a claim paid too often")?;
+        require(
+            claim.checked_rest().is_some(),
+            "claim's paid and waived amounts exceed its total",
+        )?;
         // Status, remainder and timestamps are validated by the final invariant check.
         self.enter_claim(claim);
         Ok(())

@@ -51,10 +51,10 @@ pub fn decode(mut rows: &[u8], genesis: &Genesis) -> Result<State, RowError> {
         let (number, content) = split_row(&mut rows)?;
         let key = key_of(number, content);
         let is_in_order = number > last_table || (number == last_table && key > last_key);
-        require(is_in_order, "rows are not ascending")?;
+        require(is_in_order, "rows are not in ascending order")?;
         require(
             last_table != 0 || number == table::LEDGER,
-            "the first row is not that of the ledger",
+            "the first row must be the ledger row",
         )?;
         (last_table, last_key) = (number, key);
         state.decode_row(number, content, &mut pending, genesis)?;
@@ -65,16 +65,16 @@ pub fn decode(mut rows: &[u8], genesis: &Genesis) -> Result<State, RowError> {
 }
 
 fn split_row<'a>(rows: &mut &'a [u8]) -> Result<(u16, &'a [u8]), RowError> {
-    let cut_off = || RowError("a row is cut off".to_owned());
+    let cut_off = || RowError("truncated row".to_owned());
     let prefix = rows.get(..ROW_PREFIX_BYTES).ok_or_else(cut_off)?;
     let (number, length) = (u16_at(prefix, 0), u32_at(prefix, 4) as usize);
     let expected = ROW_BYTES.get(usize::from(number)).copied().unwrap_or(0);
-    require(expected != 0, "no such table")?;
+    require(expected != 0, "unknown table number")?;
     let fits = match number {
         table::LIST => is_list_length(length),
         _ => length == expected,
     };
-    require(u16_at(prefix, 2) == 0 && fits, "a row has the wrong length")?;
+    require(u16_at(prefix, 2) == 0 && fits, "invalid row length")?;
     let content = rows
         .get(ROW_PREFIX_BYTES..ROW_PREFIX_BYTES + length)
         .ok_or_else(cut_off)?;
@@ -135,7 +135,7 @@ impl State {
             table::AUTHORITY => self.decode_authority(row),
             table::MANDATED_HOLD => self.decode_mandated_hold(row),
             table::DESTINATION => self.decode_destination(row),
-            _ => Err(RowError("no such table".to_owned())),
+            _ => Err(RowError("unknown table number".to_owned())),
         }
     }
 
@@ -143,12 +143,15 @@ impl State {
         let row = LedgerRow::decode(row)?;
         self.next_sequence = row.next_sequence;
         self.min_next_timestamp_ns = row.min_next_timestamp_ns;
-        require(self.next_sequence > 0, "sequence numbers start at 1")
+        require(
+            self.next_sequence > 0,
+            "next sequence number must be at least 1",
+        )
     }
 
     fn decode_principal(&mut self, row: &[u8]) -> Decoded {
         let row = PrincipalRow::decode(row)?;
-        require(row.principal != ZERO_ID, "a principal without id")?;
+        require(row.principal != ZERO_ID, "principal ID is zero")?;
         self.insert_principal(row.principal, row.principal_type, row.registered_at);
         Ok(())
     }
@@ -168,7 +171,7 @@ impl State {
         };
         require(
             key.revoked == (key.revoked_at != 0),
-            "status and revocation of a key contradict each other",
+            "key status is inconsistent with its revocation time",
         )?;
         self.insert_key(key);
         Ok(())
@@ -185,10 +188,10 @@ impl State {
         };
         require(
             (1..=256).contains(&name.length),
-            "impossible length of name",
+            "name length must be 1 to 256",
         )?;
         let text = (name.owner, name.kind, name.text_hash);
-        require(!self.name_texts.contains(&text), "a name stands twice")?;
+        require(!self.name_texts.contains(&text), "duplicate name")?;
         self.insert_name(name);
         Ok(())
     }
@@ -203,10 +206,10 @@ impl State {
             exponent: row.exponent,
             account: UNKNOWN,
         };
-        require(unit.exponent <= 18, "exponent of a unit above 18")?;
+        require(unit.exponent <= 18, "unit exponent exceeds 18")?;
         require(
             !self.symbols.contains_key(&unit.symbol),
-            "a symbol stands twice",
+            "duplicate unit symbol",
         )?;
         let slot = self.units.insert(unit);
         self.symbols.insert(unit.symbol, slot);
@@ -218,20 +221,20 @@ impl State {
         let owner = self.find_principal(row.owner)?;
         let unit = self.find_unit(row.unit)?;
         let is_known = row.flags & !account_flag::ALL == 0;
-        require(is_known, "unknown flags of account")?;
+        require(is_known, "unknown account flags")?;
         let is_issuance = row.flags & account_flag::ISSUANCE != 0;
         require(
             row.credit_limit == 0 || !is_issuance,
-            "an issuance account with a credit limit",
+            "issuance account has a credit limit",
         )?;
         require(
             row.credits_posted.checked_add(row.credit_limit).is_some(),
-            "credits and credit limit leave u128",
+            "posted credits plus credit limit overflow u128",
         )?;
         let issuing = *self.units.get(unit);
         require(
             is_issuance == (issuing.id == row.account) && (!is_issuance || issuing.issuer == owner),
-            "unit and issuance account do not fit",
+            "issuance account does not match its unit",
         )?;
         let slot = self.insert_account(row.account, owner, unit, row.flags);
         if is_issuance {
@@ -265,16 +268,16 @@ impl State {
         self.require_pinnable(hold.payer, hold.payee)?;
         require(
             hold.created_at_ns < hold.expires_at_ns,
-            "a hold expires before it is made",
+            "hold does not expire after its creation time",
         )?;
         require(
             hold.captured <= hold.maximum && hold.maximum > 0,
-            "a hold paid more than it holds",
+            "hold maximum is zero or less than the captured amount",
         )?;
         let is_open = hold.status == HoldStatus::Open;
         require(
             is_open == (hold.ended_at_ns == 0),
-            "status and end of a hold contradict each other",
+            "hold status is inconsistent with its end time",
         )?;
         if is_open {
             self.insert_hold(hold);
@@ -309,11 +312,11 @@ impl State {
         // The key may have been pruned.
         require(
             key.is_none_or(|key| key.principal == payer && key.scope == Scope::Channel),
-            "a channel whose key is none of its payer",
+            "channel key is not a CHANNEL key of the payer",
         )?;
         require(
             channel.deposit > 0 && channel.paid <= channel.deposit,
-            "a channel paid more than its deposit",
+            "channel deposit is zero or less than the amount paid",
         )?;
         // Status and timestamps are validated by the final invariant check.
         self.insert_channel(channel);
@@ -322,18 +325,18 @@ impl State {
 
     fn decode_destination(&mut self, row: &[u8]) -> Decoded {
         let row = DestinationRow::decode(row)?;
-        let missing = || RowError("a destination of no hold".to_owned());
+        let missing = || RowError("hold not found for cross-ledger destination".to_owned());
         let slot = self.holds.find(row.hold).ok_or_else(missing)?;
         let hold = self.holds.get(slot);
         let is_plain = hold.terms == Slot::MAX && hold.shares == Slot::MAX;
         let is_captured = hold.status == HoldStatus::Captured;
         require(
             self.rules.holds_cross && is_plain && is_destination(&row.destination),
-            "a destination that no rule lets be",
+            "cross-ledger destination is invalid or not allowed for its hold",
         )?;
         require(
             is_captured || row.delivered == 0,
-            "a destination and its hold contradict each other",
+            "destination has a delivered amount, but its hold is not captured",
         )?;
         self.holds.get_mut(slot).destination = self.destinations.insert(row);
         Ok(())
@@ -350,7 +353,10 @@ impl State {
             header_digest: row.header_digest,
         };
         let key = (live.principal, live.envelope_id);
-        require(self.live_ids.find(key).is_none(), "a live id stands twice")?;
+        require(
+            self.live_ids.find(key).is_none(),
+            "duplicate live envelope ID",
+        )?;
         self.insert_live_id(live);
         Ok(())
     }
@@ -365,16 +371,13 @@ impl State {
             timestamp_ns: row.timestamp_ns,
         };
         let key = (reference.principal, reference.group, reference.reference);
-        require(
-            self.references.find(key).is_none(),
-            "a reference stands twice",
-        )?;
+        require(self.references.find(key).is_none(), "duplicate reference")?;
         self.insert_reference(reference);
         Ok(())
     }
 
     fn require_cited(&self, cited: &Citation) -> Decoded {
-        require(cited.sequence > 0, "a correction of no record")?;
+        require(cited.sequence > 0, "cited sequence number is zero")?;
         self.require_pinnable(cited.payer, cited.payee)
     }
 
@@ -388,7 +391,7 @@ impl State {
             amount: row.amount,
         };
         self.require_cited(&cited)?;
-        require(row.corrected > 0, "a correction of nothing")?;
+        require(row.corrected > 0, "corrected amount is zero")?;
         self.enter_correction(Correction {
             cited,
             corrected: row.corrected,
@@ -440,7 +443,7 @@ impl State {
         };
         let payer = self.accounts.get(mandate.payer);
         let is_issuance = payer.is(account_flag::ISSUANCE);
-        require(!is_issuance, "a mandate against an issuance account")?;
+        require(!is_issuance, "mandate's payer is an issuance account")?;
         // Amounts and timestamps are validated by the final invariant check.
         self.insert_mandate(mandate);
         Ok(())
@@ -454,9 +457,9 @@ impl State {
             rolled,
         } = pending;
         self.finish_price_lines(lines)?;
-        require(priced.is_empty(), "a priced hold without its terms")?;
+        require(priced.is_empty(), "priced hold is missing its terms")?;
         let without_account = self.units.rows().any(|unit| unit.account == UNKNOWN);
-        require(!without_account, "a unit without issuance account")?;
+        require(!without_account, "unit is missing its issuance account")?;
         ended.sort_unstable_by_key(|&slot| {
             let hold = self.holds.get(slot);
             (hold.ended_at_ns, hold.expires_at_ns, hold.id)

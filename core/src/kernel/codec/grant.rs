@@ -112,23 +112,26 @@ impl State {
         let pool = self.accounts.get(grant.pool);
         require(
             !pool.is(account_flag::GRANT) && !pool.is(account_flag::ISSUANCE),
-            "a grant from an account that no rule lets pay one",
+            "grant is funded from a grant account or an issuance account",
         )?;
         require(
             grant.created_at_ns < grant.expires_at_ns,
-            "a grant expires before it is made",
+            "grant does not expire after its creation time",
         )?;
         require(
             grant.amount > 0 && (1..=RATIO_UNITS).contains(&grant.ratio),
-            "a grant of nothing",
+            "grant has a zero amount or an invalid ratio",
         )?;
         let is_registrar = grant.registrar == ZERO_ID
             || grant.registrar != row.grantee && self.principals.find(grant.registrar).is_some();
-        require(is_registrar, "a grant with an impossible registrar")?;
+        require(
+            is_registrar,
+            "grant's registrar is unknown or is the grantee",
+        )?;
         require(
             (grant.life.settled_at_ns == 0 || grant.life.ended_at_ns != 0)
                 && grant.is_open() == (grant.life.ended_at_ns == 0),
-            "status and times of a grant contradict each other",
+            "grant status is inconsistent with its timestamps",
         )?;
         self.insert_grant(grant);
         Ok(())
@@ -138,12 +141,12 @@ impl State {
         let row = SharesRow::decode(row)?;
         let count = usize::from(row.share_count);
         let is_count = (1..=MAX_SHARES).contains(&count);
-        require(is_count, "a hold with too many shares")?;
+        require(is_count, "invalid share count for a hold")?;
         let (parts, unused) = row.shares.split_at(SHARE_BYTES * count);
         let is_padded = unused.iter().all(|&byte| byte == 0);
-        require(is_padded, "more shares of a hold than it says")?;
+        require(is_padded, "unused share slots of a hold are not zero")?;
         let hold = self.holds.find(row.hold);
-        let hold = hold.ok_or_else(|| RowError("shares of no hold".to_owned()))?;
+        let hold = hold.ok_or_else(|| RowError("hold not found for shares row".to_owned()))?;
         let (payer, payee) = (self.holds.get(hold).payer, self.holds.get(hold).payee);
         let unit = self.accounts.get(payer).unit;
         let mut shares = Shares::none(row.whole);
@@ -158,11 +161,11 @@ impl State {
             let is_source = account.is(account_flag::GRANT) && account.unit == unit;
             require(
                 is_source && share.account != payee,
-                "a share of what is no grant",
+                "share's account is not a grant that can fund its hold",
             )?;
             require(
                 share.maximum > 0 && share.paid <= share.maximum,
-                "a share paid more than it pins",
+                "share maximum is zero or less than the amount paid",
             )?;
             shares.push(share);
         }
@@ -177,10 +180,10 @@ impl State {
         let ids: Vec<Id16> = ids.chunks_exact(16).map(|id| id16_at(id, 0)).collect();
         require(
             usize::from(head.id_count) == ids.len(),
-            "a list has another length than it says",
+            "list length does not match its ID count",
         )?;
         let is_set = is_ascending(&ids) && !ids.contains(&ZERO_ID);
-        require(is_set, "ids of a list are not ascending")?;
+        require(is_set, "list IDs must be nonzero and ascending")?;
         let owner = self.find_principal(head.owner)?;
         self.insert_list(List {
             id: head.list_id,
@@ -199,10 +202,13 @@ impl State {
             self.find_principal(row.second)?,
         );
         let is_possible = key[1] < key[2] && registrar != first && registrar != second;
-        require(is_possible, "a relation that no rule lets be stated")?;
+        require(
+            is_possible,
+            "relation's principals are out of order or include its registrar",
+        )?;
         require(
             self.is_past(row.stated_at_ns),
-            "a relation was stated in the future",
+            "relation timestamp is in the future",
         )?;
         self.enter_relation(key, registrar, row.stated_at_ns);
         Ok(())

@@ -17,7 +17,7 @@ impl LimitKey {
     fn checked(self) -> Result<Self, RowError> {
         let of_payee = self.target == LimitTarget::Payee;
         let is_kind = of_payee == (self.window == LimitWindow::Held);
-        require(is_kind, "no such kind of limit")?;
+        require(is_kind, "invalid combination of limit target and window")?;
         Ok(self)
     }
 }
@@ -108,11 +108,11 @@ impl State {
         let has_days = matches!(key.window, LimitWindow::Day | LimitWindow::Month);
         require(
             has_days || limit.zone == ZERO_ID,
-            "a zone of a limit without days",
+            "only daily and monthly limits may have a time zone",
         )?;
         require(
             has_days == (limit.ends_at_ns != 0),
-            "window and end of a limit contradict each other",
+            "limit window is inconsistent with its end time",
         )?;
         self.set_limit(key, Some(limit));
         Ok(())
@@ -136,12 +136,12 @@ impl State {
             }
             _ => None,
         };
-        owner.ok_or_else(|| RowError("a limit of what is not there".to_owned()))
+        owner.ok_or_else(|| RowError("limit subject is invalid or not found".to_owned()))
     }
 
     pub fn decode_line(&mut self, row: &[u8]) -> Decoded {
         let row = LineRow::decode(row)?;
-        let missing = || RowError("a line of a key that is not there".to_owned());
+        let missing = || RowError("key not found for key lineage row".to_owned());
         let find = |key| self.keys.find(key).ok_or_else(missing);
         let (key, line) = (find(row.key)?, find(row.line)?);
         let has_parent = row.parent != NO_KEY;
@@ -152,7 +152,7 @@ impl State {
         };
         require(
             (line == key) == has_parent,
-            "a row of a line that says nothing",
+            "key lineage row must have either a predecessor or a parent",
         )?;
         let row = self.keys.get_mut(key);
         row.parent = parent;
@@ -177,7 +177,7 @@ impl State {
         let channel = || self.channels.find_row(pin).map(|channel| channel.payer);
         let payer = hold.map(|(_, hold)| hold.payer).or_else(channel);
         let payer =
-            payer.ok_or_else(|| RowError("a mark of a hold that is not there".to_owned()))?;
+            payer.ok_or_else(|| RowError("hold or channel not found for limit mark".to_owned()))?;
         let mark = Mark {
             since_ns: row.since_ns,
             amount: row.amount,
@@ -192,10 +192,16 @@ impl State {
     pub fn decode_zone(&mut self, row: &[u8], ledger_id: &Hash32) -> Decoded {
         let row = ZoneRow::decode(row)?;
         let count = usize::from(row.transition_count);
-        require(count <= MAX_TRANSITIONS, "too many transitions of a zone")?;
+        require(
+            count <= MAX_TRANSITIONS,
+            "time zone has too many transitions",
+        )?;
         let (transitions, unused) = row.transitions.split_at(count * TRANSITION_BYTES);
         let is_padded = unused.iter().all(|&byte| byte == 0);
-        require(is_padded, "more transitions of a zone than it says")?;
+        require(
+            is_padded,
+            "unused transition slots of a time zone are not zero",
+        )?;
         let zone = Zone {
             name: row.name,
             version: row.version,
@@ -206,7 +212,7 @@ impl State {
         };
         require(
             zone.version > 0 && zone.is_right() && row.zone == zone_id(ledger_id, &zone.name),
-            "a zone that no rule lets be",
+            "time zone has an invalid version, ID or transitions",
         )?;
         self.set_zone(row.zone, Some(zone));
         Ok(())

@@ -155,7 +155,7 @@ impl State {
 
     fn find_netting(&mut self, unit: Slot) -> Result<&mut Netting, RowError> {
         let netting = self.netting.get_mut(&unit);
-        netting.ok_or_else(|| wrong("a row of a unit that is not deferred"))
+        netting.ok_or_else(|| wrong("netting row refers to a unit that is not deferred"))
     }
 
     pub fn decode_deferred_unit(&mut self, row: &[u8]) -> Decoded {
@@ -168,11 +168,11 @@ impl State {
         let exponent = |slot| self.units.get(slot).exponent;
         require(
             unit != settlement && exponent(unit) == exponent(settlement),
-            "a deferred unit is settled in one that does not fit",
+            "settlement unit must be a different unit with the same exponent",
         )?;
         require(
             netting.open_window > 0 && netting.open_window < u64::MAX && netting.opened_at > 0,
-            "windows and sequence numbers start at 1",
+            "invalid open window number or opening sequence number",
         )?;
         self.netting.insert(unit, netting);
         Ok(())
@@ -184,7 +184,10 @@ impl State {
         let settlement = self.find_account(row.settlement_account)?;
         let unit = self.accounts.get(slot).unit;
         let netting = self.find_netting(unit)?;
-        require(netting.members.len() < MAX_MEMBERS, "too many members")?;
+        require(
+            netting.members.len() < MAX_MEMBERS,
+            "deferred unit has too many members",
+        )?;
         let member = Member {
             settlement,
             maximum: row.maximum_debit,
@@ -193,7 +196,7 @@ impl State {
         };
         require(
             member.maximum <= MAX_DEBIT && (!member.has_failed || member.maximum == 0),
-            "impossible maximum debit of a member",
+            "invalid maximum debit for a netting member",
         )?;
         netting.set_member(slot, Some(member));
         Ok(())
@@ -215,7 +218,7 @@ impl State {
         let netting = self.find_netting(unit)?;
         require(
             number > 0 && number < netting.open_window && netting.closed.is_none(),
-            "a window that is not before the open one",
+            "netting window is out of order",
         )?;
         if row.status == WindowStatus::Settled {
             netting.settled.push_back(SettledWindow {
@@ -228,10 +231,10 @@ impl State {
             return Ok(());
         }
         let is_unsettled = row.settled_at_ns == 0 && row.gross == 0 && row.moved == 0;
-        require(is_unsettled, "figures of a window that is not settled")?;
+        require(is_unsettled, "unsettled netting window has settlement data")?;
         require(
             number + 1 == netting.open_window,
-            "a closed window that is not the last",
+            "closed netting window does not directly precede the open one",
         )?;
         netting.closed = Some(ClosedWindow {
             closed_at_ns: row.closed_at_ns,
@@ -253,16 +256,22 @@ impl State {
         let side = match (row.window, &netting.closed) {
             (number, _) if number == netting.open_window => Side::Open,
             (number, Some(_)) if number + 1 == netting.open_window => Side::Closed,
-            _ => return Err(wrong("a pair of no window that has any")),
+            _ => {
+                return Err(wrong(
+                    "debt pair belongs to neither the open nor the closed window",
+                ))
+            }
         };
-        require(row.amount > 0, "a pair of nothing")?;
+        require(row.amount > 0, "debt pair has a zero amount")?;
         let place = |account| netting.members.get(&account).map(|member| member.place);
         let (Some(debtor), Some(creditor)) = (place(pair.0), place(pair.1)) else {
-            return Err(wrong("a pair of a deferred unit is none of its members"));
+            return Err(wrong(
+                "debt pair refers to an account that is not a netting member",
+            ));
         };
         let pairs = netting.pairs_mut(side);
         let has_room = pairs.has_room(debtor, creditor, row.amount);
-        require(has_room, "pairs leave u128")?;
+        require(has_room, "sum of debt pairs overflows u128")?;
         pairs.set(debtor, creditor, row.amount);
         Ok(())
     }
@@ -274,7 +283,10 @@ impl State {
         let units: Vec<Slot> = self.netting.keys().copied().collect();
         for unit in units {
             let netting = self.netting_of(unit);
-            require(self.do_sums_fit(netting), "pairs leave u128")?;
+            require(
+                self.do_sums_fit(netting),
+                "sum of debt pairs exceeds an account's posted totals",
+            )?;
             let Some(closed) = &netting.closed else {
                 continue;
             };
@@ -287,13 +299,19 @@ impl State {
             let since = u64::from(rolled.contains(sequence));
             if let Some(netting) = self.netting_for(dispute) {
                 let is_debt = netting.can_wait_for(dispute) || !netting.waits_for(dispute, since);
-                require(is_debt, "a dispute waits for a debt that is not there")?;
+                require(
+                    is_debt,
+                    "debt not found for a dispute that is waiting for netting",
+                )?;
                 if let Some(wait) = netting.wait(dispute, since) {
                     netting.waiting.enter(dispute, wait);
                 }
             }
             let is_marked = self.is_rolled(dispute) == (since > 0);
-            require(is_marked, "a dispute was rolled over that does not wait")?;
+            require(
+                is_marked,
+                "dispute is marked as rolled over but is not waiting for netting",
+            )?;
         }
         self.disputes = disputes;
         Ok(())

@@ -31,7 +31,10 @@ impl State {
     pub fn decode_node(&mut self, row: &[u8]) -> Decoded {
         let row = NodeRow::decode(row)?;
         let is_id = (1..=MAX_RAFT_ID).contains(&row.raft_id);
-        require(is_id && self.rules.nodes_change, "an impossible node")?;
+        require(
+            is_id && self.rules.nodes_change,
+            "node row has an invalid Raft ID or is not allowed by the rules version",
+        )?;
         self.put_node(row);
         Ok(())
     }
@@ -39,7 +42,7 @@ impl State {
     pub fn decode_quorum(&mut self, row: &[u8]) -> Decoded {
         let row = QuorumRow::decode(row)?;
         let is_quorum = (1..=MAX_OPERATORS).contains(&(row.quorum as usize));
-        require(is_quorum, "a quorum that no order makes")?;
+        require(is_quorum, "operator quorum is out of range")?;
         self.put_quorum(row);
         Ok(())
     }

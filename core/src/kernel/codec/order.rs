@@ -39,10 +39,13 @@ impl State {
 
     pub fn decode_rules(&mut self, row: &[u8], genesis: &Genesis) -> Decoded {
         let row = RulesRow::decode(row)?;
-        let unknown = || RowError("rules that this release does not know".to_owned());
+        let unknown = || RowError("unsupported rules version".to_owned());
         let rules = Rules::of(row.version).ok_or_else(unknown)?;
         let is_newer = row.version > genesis.rules_version && row.since != 0;
-        require(is_newer, "a change-over to rules that were in force")?;
+        require(
+            is_newer,
+            "rules upgrade is not newer than the genesis or has no start",
+        )?;
         self.log_version = row.version;
         self.changed_over_at = row.since;
         // Version 3 and later take effect when the CHANGE_OVER row is decoded.
@@ -64,7 +67,7 @@ impl State {
         let row = ReferenceWindowRow::decode(row)?;
         let is_window = |length| REFERENCE_WINDOW_RANGE_NS.contains(&length);
         let fits = is_window(row.window_ns) && is_window(row.former_ns) && row.cap > 0;
-        require(fits, "a window of references that no order makes")?;
+        require(fits, "invalid reference window length or cap")?;
         self.reference_window = Some(row);
         Ok(())
     }
@@ -80,7 +83,9 @@ impl State {
         let rules = Rules::of(self.log_version).filter(|rules| rules.version >= THIRD);
         let is_changed = genesis.rules_version < THIRD && row.since >= self.changed_over_at;
         let rules = rules.filter(|_| is_changed && row.since < self.next_sequence);
-        let missing = || RowError("a change-over that there was not".to_owned());
+        let missing = || {
+            RowError("version 3 upgrade row is inconsistent with the ledger's history".to_owned())
+        };
         self.rules = rules.ok_or_else(missing)?;
         self.third_version = Some(row);
         Ok(())
@@ -91,7 +96,7 @@ impl State {
         let count = row.signers.iter().take_while(|id| **id != ZERO_ID).count();
         let (signers, unused) = row.signers.split_at(count);
         let is_filled = unused.iter().all(|id| *id == ZERO_ID);
-        require(is_filled, "signers of an order leave a gap")?;
+        require(is_filled, "proposal's signer list has a gap")?;
         let signers = signers.iter().map(|&id| self.find_principal(id));
         let order = Order {
             timestamp_ns: row.timestamp_ns,
@@ -99,7 +104,7 @@ impl State {
             signers: signers.collect::<Result<_, _>>()?,
         };
         let is_new = self.order_of(&order.digest).is_none();
-        require(is_new, "two orders for one record")?;
+        require(is_new, "duplicate proposals for the same record")?;
         self.set_order(row.proposed_at, Some(order));
         Ok(())
     }

@@ -37,10 +37,10 @@ impl State {
         let row = QuoteRow::decode(row)?;
         let count = usize::from(row.line_count);
         let is_count = (1..=MAX_QUOTE_LINES).contains(&count);
-        require(is_count, "a quote of no or too many lines")?;
+        require(is_count, "invalid quote line count")?;
         let (lines, unused) = row.lines.split_at(LINE_BYTES * count);
         let is_padded = unused.iter().all(|&byte| byte == 0);
-        require(is_padded, "more lines of a quote than it says")?;
+        require(is_padded, "unused line slots of a quote are not zero")?;
         let quote = Quote {
             id: row.quote,
             provider: self.find_principal(row.provider)?,
@@ -59,7 +59,7 @@ impl State {
             .all(|line| line.price != 0 && line.place.0 != ZERO_ID && line.place.1 != ZERO_ID);
         require(
             is_ordered && are_priced && quote.agreed > 0 && quote.agreed <= quote.cap,
-            "a quote that no rule lets be",
+            "quote has invalid lines or an invalid agreed amount",
         )?;
         self.enter_quote(quote);
         Ok(())
@@ -93,9 +93,9 @@ impl State {
 
     pub(super) fn decode_quote_key(&mut self, row: &[u8]) -> Decoded {
         let row = QuoteKeyRow::decode(row)?;
-        let missing = || RowError("the key of a quote that is not there".to_owned());
+        let missing = || RowError("quote not found for quote key row".to_owned());
         let slot = self.quotes.find(row.quote).ok_or_else(missing)?;
-        require(row.key != NO_KEY, "a quote without its key")?;
+        require(row.key != NO_KEY, "quote key is zero")?;
         self.quotes.get_mut(slot).key = row.key;
         Ok(())
     }
@@ -127,7 +127,10 @@ impl State {
             not_after_ns: row.not_after_ns,
         };
         let is_possible = exchange.given > 0 && exchange.given <= exchange.cap;
-        require(is_possible, "an exchange quote that no rule lets be")?;
+        require(
+            is_possible,
+            "exchange quote's used amount is zero or exceeds its cap",
+        )?;
         self.enter_exchange(exchange);
         Ok(())
     }

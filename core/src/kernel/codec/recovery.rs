@@ -27,7 +27,7 @@ impl State {
     pub fn decode_recovery(&mut self, row: &[u8]) -> Decoded {
         let row = RecoveryRow::decode(row)?;
         let principal = self.find_principal(row.principal)?;
-        let missing = || RowError("a recovery by a key that is not there".to_owned());
+        let missing = || RowError("recovery key not found".to_owned());
         let recovery = Recovery {
             principal,
             key: row.key,
@@ -35,7 +35,10 @@ impl State {
             begun_at: row.begun_at,
             due_ns: row.due_ns,
         };
-        require(!self.knows_key(recovery.key), "a recovery to a known key")?;
+        require(
+            !self.knows_key(recovery.key),
+            "the new key of a key recovery is already registered",
+        )?;
         self.set_recovery(principal, Some(recovery));
         Ok(())
     }

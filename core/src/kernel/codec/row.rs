@@ -42,19 +42,19 @@ impl State {
     pub fn find_principal(&self, id: Id16) -> Result<Slot, RowError> {
         self.principals
             .find(id)
-            .ok_or_else(|| RowError("a row names a principal that is not there".to_owned()))
+            .ok_or_else(|| RowError("row refers to an unknown principal".to_owned()))
     }
 
     pub fn find_account(&self, id: Id16) -> Result<Slot, RowError> {
         self.accounts
             .find(id)
-            .ok_or_else(|| RowError("a row names an account that is not there".to_owned()))
+            .ok_or_else(|| RowError("row refers to an unknown account".to_owned()))
     }
 
     pub fn find_unit(&self, id: Id16) -> Result<Slot, RowError> {
         self.units
             .find(id)
-            .ok_or_else(|| RowError("a row names a unit that is not there".to_owned()))
+            .ok_or_else(|| RowError("row refers to an unknown unit".to_owned()))
     }
 
     /// Checks that two accounts differ, share a unit and are not issuance or grant accounts.
@@ -63,7 +63,7 @@ impl State {
         let special = account_flag::ISSUANCE | account_flag::GRANT;
         require(
             payer != payee && a.unit == b.unit && (a.flags | b.flags) & special == 0,
-            "a hold, channel or correction between accounts that no rule lets have one",
+            "invalid payer and payee accounts for a hold, channel or correction",
         )
     }
 }

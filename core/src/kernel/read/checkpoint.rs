@@ -77,33 +77,33 @@ fn hash32(bytes: &[u8]) -> Hash32 {
 impl<'a> Parts<'a> {
     fn parse(bytes: &'a [u8]) -> Result<Self, CheckpointError> {
         if bytes.len() < FIXED_BYTES + HASH_BYTES {
-            return refuse("shorter than a checkpoint");
+            return refuse("snapshot is truncated");
         }
         let (body, hash) = bytes.split_at(bytes.len() - HASH_BYTES);
         if &body[..4] != MAGIC {
-            return refuse("not the magic of a checkpoint");
+            return refuse("invalid snapshot magic");
         }
         if u16_at(body, 4) != VERSION || u16_at(body, 6) != RULES_VERSION {
-            return refuse("a version that is not known here");
+            return refuse("unsupported snapshot version");
         }
         if Sha256::digest(body).as_slice() != hash {
-            return refuse("torn or damaged: its SHA-256 does not match");
+            return refuse("snapshot is truncated or corrupt: SHA-256 mismatch");
         }
         let tree_size = u64_at(body, 48);
         let roots_end = FIXED_BYTES + HASH_BYTES * tree_size.count_ones() as usize;
         let Some(roots) = body.get(FIXED_BYTES..roots_end) else {
-            return refuse("the frontier is cut off");
+            return refuse("snapshot's Merkle frontier is truncated");
         };
         let roots = roots.chunks_exact(HASH_BYTES).map(hash32).collect();
         let Some(frontier) = Frontier::from_parts(tree_size, roots) else {
-            return refuse("the frontier does not fit the size of the tree");
+            return refuse("snapshot's Merkle frontier does not match its tree size");
         };
         let Some(length) = body.get(roots_end..roots_end + 8) else {
-            return refuse("the rows are cut off");
+            return refuse("snapshot rows are truncated");
         };
         let rows = &body[roots_end + 8..];
         if u64_at(length, 0) != rows.len() as u64 {
-            return refuse("the rows have another length than stated");
+            return refuse("snapshot rows do not match their declared length");
         }
         Ok(Self {
             ledger_id: hash32(&body[8..40]),
@@ -160,7 +160,7 @@ impl Kernel {
     pub fn restore(genesis: Genesis, checkpoint: &[u8]) -> Result<Self, CheckpointError> {
         let parts = Parts::parse(checkpoint)?;
         if parts.ledger_id != genesis.ledger_id {
-            return refuse("checkpoint of another ledger");
+            return refuse("snapshot belongs to a different ledger");
         }
         Ok(Self {
             state: decode(parts.rows, &genesis)?,
@@ -179,7 +179,7 @@ pub fn checkpoint_info(checkpoint: &[u8]) -> Result<CheckpointInfo, CheckpointEr
     let parts = Parts::parse(checkpoint)?;
     // The ledger row comes first: an 8-byte prefix, then its two fields.
     let Some(ledger) = parts.rows.get(8..24) else {
-        return refuse("the rows are cut off");
+        return refuse("snapshot rows are truncated");
     };
     Ok(CheckpointInfo {
         ledger_id: parts.ledger_id,

@@ -7,7 +7,10 @@ use crate::kernel::rules::kernel::Kernel;
 
 /// Error: the kernel has applied records that the history index is missing.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("the history index ends at {indexed}, but the state is already that of {state}")]
+#[error(
+    "the history index ends at sequence number {indexed}, but the state is already at \
+     {state}"
+)]
 pub struct HistoryGap {
     pub indexed: u64,
     pub state: u64,

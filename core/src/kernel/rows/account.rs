@@ -47,14 +47,18 @@ impl Account {
         let used = self.debits_posted.checked_add(self.debits_pending);
         match (funds, used) {
             (Some(funds), Some(used)) if used <= funds => funds - used,
-            _ => broken("available is below zero"),
+            _ => broken("available balance is negative"),
         }
     }
 
     /// Returns how much of the credit limit is in use, including pending debits.
     pub fn use_of_credit(&self) -> u128 {
         // Cannot overflow: all debits were covered by credits plus the credit limit.
-        let used = sum(self.debits_posted, self.debits_pending, "use leaves u128");
+        let used = sum(
+            self.debits_posted,
+            self.debits_pending,
+            "total debits overflow u128",
+        );
         used.saturating_sub(self.credits_posted)
     }
 

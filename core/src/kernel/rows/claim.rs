@@ -34,7 +34,7 @@ impl Claim {
     /// Returns the outstanding amount.
     pub fn rest(&self) -> u128 {
         self.checked_rest()
-            .unwrap_or_else(|| broken("more of a claim was paid than there was"))
+            .unwrap_or_else(|| broken("claim's paid and waived amounts exceed its total"))
     }
 
     /// Returns (account, counterparty, is payer) for the payer and for the payee.

@@ -4,7 +4,7 @@
 #[cold]
 #[inline(never)]
 pub fn broken(what: &str) -> ! {
-    panic!("kernel invariant broken: {what}");
+    panic!("kernel invariant violated: {what}");
 }
 
 /// Returns `a + b`, or panics with `what` on overflow.

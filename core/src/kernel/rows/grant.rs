@@ -113,7 +113,11 @@ impl Grant {
 
 impl Share {
     pub fn rest(&self) -> u128 {
-        difference(self.maximum, self.paid, "a share paid more than it pins")
+        difference(
+            self.maximum,
+            self.paid,
+            "grant share paid more than it reserved",
+        )
     }
 }
 

@@ -93,14 +93,14 @@ impl Hold {
         difference(
             self.maximum,
             self.captured,
-            "a hold paid more than it holds",
+            "captured amount exceeds the hold's maximum",
         )
     }
 
     /// Returns the total charged, including any amount beyond what was captured.
     pub fn charged(&self, terms: Option<&Terms>) -> u128 {
         let beyond = terms.map_or(0, |terms| terms.beyond);
-        sum(self.captured, beyond, "more was charged than fits")
+        sum(self.captured, beyond, "total charged overflows u128")
     }
 
     /// Returns whether the hold has expired but its terms allow a late capture.
@@ -127,7 +127,7 @@ impl Channel {
         difference(
             self.deposit,
             self.paid,
-            "a channel paid more than its deposit",
+            "channel paid more than its deposit",
         )
     }
 

@@ -110,7 +110,7 @@ impl Netting {
         match (side, &mut self.closed) {
             (Side::Open, _) => &mut self.open,
             (Side::Closed, Some(closed)) => &mut closed.pairs,
-            (Side::Closed, None) => broken("pairs of a closed window that is not there"),
+            (Side::Closed, None) => broken("no closed netting window"),
         }
     }
 
@@ -119,7 +119,7 @@ impl Netting {
     pub fn place_of(&self, account: Slot) -> Place {
         match self.members.get(&account) {
             Some(member) => member.place,
-            None => broken("a debt of an account that is no member"),
+            None => broken("debt refers to an account that is not a netting member"),
         }
     }
 
@@ -131,7 +131,7 @@ impl Netting {
         };
         (0..=Place::MAX)
             .find(is_free)
-            .unwrap_or_else(|| broken("more members than a unit may have"))
+            .unwrap_or_else(|| broken("deferred unit has too many members"))
     }
 
     /// Inserts, replaces or removes a member and returns the previous value.

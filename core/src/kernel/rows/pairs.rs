@@ -141,8 +141,8 @@ impl Row {
         let at = self.others.below(other);
         let is_there = self.others.has(other);
         let before = if is_there { self.amounts[at] } else { 0 };
-        let rest = difference(self.total, before, "a debt above all debts");
-        self.total = sum(rest, amount, "what is owed leaves u128");
+        let rest = difference(self.total, before, "debt exceeds its row's total");
+        self.total = sum(rest, amount, "total debt overflows u128");
         match (is_there, amount) {
             (false, 0) => {}
             (false, _) => {
@@ -181,7 +181,7 @@ impl Row {
     fn push(&mut self, other: Place, amount: u128) {
         self.others.insert(other);
         self.amounts.push(amount);
-        self.total = sum(self.total, amount, "what is owed leaves u128");
+        self.total = sum(self.total, amount, "total debt overflows u128");
     }
 
     /// Splits the row into the entries for members in `gone` and all others.
@@ -213,8 +213,8 @@ impl Row {
                 next += 1;
             }
             let changed = change(other, own, amount);
-            let rest = difference(all.total, own, "a debt above all debts");
-            all.total = sum(rest, changed, "what is owed leaves u128");
+            let rest = difference(all.total, own, "debt exceeds its row's total");
+            all.total = sum(rest, changed, "total debt overflows u128");
             if changed == 0 {
                 all.others.remove(other);
             } else {
@@ -271,7 +271,9 @@ fn add(rows: &mut Vec<Arc<Row>>, more: Vec<Arc<Row>>) {
         if row.total == 0 {
             *row = more;
         } else if more.total > 0 {
-            *row = Arc::new(row.with(&more, |_, own, more| sum(own, more, "a pair leaves u128")));
+            *row = Arc::new(row.with(&more, |_, own, more| {
+                sum(own, more, "debt between two members overflows u128")
+            }));
         }
     }
 }

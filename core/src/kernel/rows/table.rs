@@ -153,7 +153,7 @@ impl<R: Row> Table<R> {
     }
 
     fn push(&mut self, row: R) -> Slot {
-        let slot = Slot::try_from(self.slots).expect("a table holds below 2^32 rows");
+        let slot = Slot::try_from(self.slots).expect("a table must have fewer than 2^32 rows");
         self.slots += 1;
         if self.slots > CHUNK_ROWS * self.chunks.len() {
             self.chunks.push(repeat_n(row, CHUNK_ROWS).collect());
@@ -171,7 +171,7 @@ impl<R: Row> Table<R> {
                 entry.remove();
                 self.free.push(slot);
             }
-            Err(_) => broken("removed a row that is not in its table"),
+            Err(_) => broken("row to remove not found in its table"),
         }
     }
 

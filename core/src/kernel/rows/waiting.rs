@@ -250,7 +250,7 @@ impl Waiting {
     fn hold(&mut self, pair: [Slot; 2], mut more: OfPair, disputed: u128) {
         if let Some([debtor, creditor]) = more.values().next().map(|first| first.places) {
             let before = self.disputed.get(debtor, creditor);
-            let after = sum(before, disputed, "what is disputed leaves u128");
+            let after = sum(before, disputed, "total disputed amount overflows u128");
             self.disputed.set(debtor, creditor, after);
             self.count += more.len();
             self.holding.entry(pair).or_default().append(&mut more);

@@ -98,7 +98,7 @@ impl<R: Remembered> Window<R> {
         let position = self.forgotten.wrapping_add(self.rows.len() as u64) as u32;
         assert!(
             self.rows.len() < u32::MAX as usize,
-            "a window holds below 2^32 rows"
+            "a deduplication window must have fewer than 2^32 rows"
         );
         self.rows.push_back(row);
         let entry = Entry { hash, position };
@@ -134,7 +134,7 @@ impl<R: Remembered> Window<R> {
             Ok(entry) => {
                 entry.remove();
             }
-            Err(_) => broken("a remembered row is not in its index"),
+            Err(_) => broken("row not found in its deduplication index"),
         }
     }
 }

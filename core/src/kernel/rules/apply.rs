@@ -196,7 +196,7 @@ impl Kernel {
             state.changed_over_at = first_sequence;
         }
         let Some(rules) = Rules::of(version) else {
-            broken("a block by unknown rules was let in")
+            broken("accepted a block with an unsupported rules version")
         };
         if version < THIRD {
             state.rules = rules;
@@ -234,12 +234,14 @@ impl Kernel {
         if sequence != self.state.next_sequence {
             let due = self.state.next_sequence;
             return refuse(format!(
-                "starts at sequence number {sequence}, not at {due}"
+                "block starts at sequence number {sequence}, expected {due}"
             ));
         }
         if timestamp < self.state.min_next_timestamp_ns {
             let due = self.state.min_next_timestamp_ns;
-            return refuse(format!("timestamp {timestamp} is before {due}"));
+            return refuse(format!(
+                "block timestamp {timestamp} is before the minimum of {due}"
+            ));
         }
         let in_force = InForce {
             version: self.state.log_version,
@@ -249,12 +251,12 @@ impl Kernel {
         if !in_force.allow(view, &self.genesis.ledger_id) {
             let (new, old) = (header.rules_version(), in_force.version);
             return refuse(format!(
-                "follows version {new} of the rules, the ledger version {old}"
+                "block uses rules version {new}, but the ledger is at version {old}"
             ));
         }
         for (number, envelope) in view.envelopes().enumerate() {
             if envelope.view.header().ledger_id() != &self.genesis.ledger_id {
-                return refuse(format!("envelope {number} is of another ledger"));
+                return refuse(format!("envelope {number} is for a different ledger"));
             }
             if let Err(refusal) = check_grid_shape(envelope.view) {
                 return refuse(format!("envelope {number}: {refusal}"));

@@ -131,7 +131,7 @@ pub fn top_up(state: &mut State, input: &Input<'_>) -> Outcome {
 
     state.add_pending((&channel).into(), amount);
     let topped_up = Channel {
-        deposit: sum(channel.deposit, amount, "a deposit leaves u128"),
+        deposit: sum(channel.deposit, amount, "channel deposit overflows u128"),
         ..channel
     };
     state.change_channel(party.slot, topped_up);
@@ -164,7 +164,7 @@ pub fn voucher(state: &mut State, effects: &mut Effects, input: &Input<'_>) -> O
     let payable = difference(
         cumulative.min(channel.deposit),
         channel.paid,
-        "a channel paid more than its vouchers say",
+        "channel paid more than its vouchers allow",
     );
     if payable == 0 {
         let is_replay = cumulative == channel.highest;
@@ -174,7 +174,11 @@ pub fn voucher(state: &mut State, effects: &mut Effects, input: &Input<'_>) -> O
 
     state.post_pending((&channel).into(), payable);
     let paid = Channel {
-        paid: sum(channel.paid, payable, "what is paid leaves u128"),
+        paid: sum(
+            channel.paid,
+            payable,
+            "channel's paid amount overflows u128",
+        ),
         highest: cumulative,
         ..channel
     };

@@ -121,13 +121,13 @@ impl Citations {
         if !bytes.is_empty() {
             for part in bytes.chunks(CITATION_BYTES) {
                 if part.len() != CITATION_BYTES {
-                    broken("a citation is cut off");
+                    broken("truncated citation");
                 }
                 cited.insert(u64_at(part, 0), read(state, view, part));
             }
             let is_whole = cited.len() * CITATION_BYTES == bytes.len();
             if !is_whole || !cited.keys().eq(sequences_of(view).iter()) {
-                broken("the citations are not those of the block");
+                broken("citations do not match the block");
             }
         }
         Self {
@@ -166,7 +166,7 @@ fn read(state: &State, view: BlockView<'_>, part: &[u8]) -> Option<Cited> {
         state
             .accounts
             .find(id16_at(part, at))
-            .unwrap_or_else(|| broken("a cited record names an account that is not there"))
+            .unwrap_or_else(|| broken("cited record refers to an unknown account"))
     };
     let citation = Citation {
         sequence: u64_at(part, 0),
@@ -179,7 +179,7 @@ fn read(state: &State, view: BlockView<'_>, part: &[u8]) -> Option<Cited> {
     let is_posting = citation.payer != citation.payee && units[0] == units[1];
     if !is_posting || citation.amount == 0 || citation.timestamp_ns >= view.header().timestamp_ns()
     {
-        broken("what a cited record moved contradicts the state");
+        broken("cited payment is inconsistent with the state");
     }
     let legs: Vec<Leg> = part[64..CARD_AT]
         .chunks_exact(LEG_BYTES)
@@ -192,7 +192,7 @@ fn read(state: &State, view: BlockView<'_>, part: &[u8]) -> Option<Cited> {
     let mut amounts = legs.iter().map(|leg| leg.amount);
     let granted = amounts.try_fold(0, u128::checked_add);
     if granted.is_none_or(|granted| granted > citation.amount) {
-        broken("grants paid more than a cited record moved");
+        broken("grants paid more than the cited payment's amount");
     }
     Some(Cited {
         moved: citation,

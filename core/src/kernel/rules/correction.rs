@@ -137,7 +137,7 @@ pub fn dispute_answer(state: &mut State, effects: &mut Effects, input: &Input<'_
     require(payee.owner == input.principal, Code::NotPayee)?;
     let found = input.citations.find(sequence)?;
     if found.moved != asked.cited {
-        broken("a disputed record moved something else than last time");
+        broken("disputed payment differs from its earlier citation");
     }
     let is_open = asked.status == DisputeStatus::Open;
     require(is_open, Code::DisputeAnswered)?;
@@ -245,7 +245,7 @@ fn what_goes_back(row: &Correction, repriced: u128) -> Result<u128, Code> {
     let left = difference(
         row.cited.amount,
         row.corrected,
-        "more is corrected than was moved",
+        "corrections exceed the original payment",
     );
     let back = left.checked_sub(repriced).ok_or(Code::PriceNotLower)?;
     require(back > 0, Code::PriceNotLower)?;
@@ -284,7 +284,7 @@ fn check_can_give_back(payer: &Account, payee: &Account) -> Outcome {
 fn corrected_so_far(state: &State, cited: &Citation) -> Correction {
     match state.corrections.get(&cited.sequence) {
         Some(row) if row.cited == *cited => *row,
-        Some(_) => broken("a cited record moved something else than last time"),
+        Some(_) => broken("cited payment differs from its earlier citation"),
         None => Correction {
             cited: *cited,
             corrected: 0,
@@ -295,7 +295,7 @@ fn corrected_so_far(state: &State, cited: &Citation) -> Correction {
 fn disputed_before(state: &State, cited: &Citation) -> Option<Dispute> {
     let before = state.disputes.get(&cited.sequence).copied();
     if before.is_some_and(|dispute| dispute.cited != *cited) {
-        broken("a disputed record moved something else than last time");
+        broken("disputed payment differs from its earlier citation");
     }
     before
 }
@@ -340,8 +340,8 @@ fn parts(state: &State, found: &Cited, row: &Correction, amount: u128) -> Vec<Pa
     let mut own = amount;
     let mut granted = Vec::with_capacity(found.legs.len());
     for (leg, (before, after)) in found.legs.iter().zip(before.into_iter().zip(after)) {
-        let step = difference(after, before, "a part of a correction goes down");
-        own = difference(own, step, "parts above what is given back");
+        let step = difference(after, before, "a grant's share of a correction decreased");
+        own = difference(own, step, "grant shares exceed the refunded amount");
         granted.push(Part {
             account: source(state, leg.grant),
             grant: Some(leg.grant),
@@ -357,7 +357,7 @@ fn source(state: &State, grant: Id16) -> Slot {
     match state.grants.find_row(grant) {
         Some(grant) if grant.is_open() => grant.account,
         Some(grant) => grant.pool,
-        None => broken("a grant was forgotten before what it paid"),
+        None => broken("grant was pruned while its payment can still be corrected"),
     }
 }
 
@@ -396,7 +396,11 @@ fn give_back(
             ..Source::default()
         };
         effects.push_from(state, cause, index, pin, part.amount, granted);
-        corrected = sum(corrected, part.amount, "more is corrected than was moved");
+        corrected = sum(
+            corrected,
+            part.amount,
+            "corrections exceed the original payment",
+        );
     }
     state.put_correction(Correction { corrected, ..*row });
 }

@@ -27,7 +27,7 @@ pub struct Split {
 impl Split {
     /// Returns the part that is paid now.
     pub fn posted(&self) -> u128 {
-        sum(self.pinned, self.available, "a capture leaves u128")
+        sum(self.pinned, self.available, "capture amount overflows u128")
     }
 }
 
@@ -41,7 +41,7 @@ pub fn split(state: &State, hold: &Hold, amount: u128) -> Split {
         0
     };
     let pinned = amount.min(rest);
-    let beyond = difference(amount, pinned, "a hold pays more than is asked");
+    let beyond = difference(amount, pinned, "hold pays more than the requested amount");
     if beyond == 0 {
         return Split {
             pinned,
@@ -59,7 +59,11 @@ pub fn split(state: &State, hold: &Hold, amount: u128) -> Split {
     Split {
         pinned,
         available,
-        claimed: difference(beyond, available, "an account pays more than is asked"),
+        claimed: difference(
+            beyond,
+            available,
+            "account pays more than the requested amount",
+        ),
     }
 }
 
@@ -75,10 +79,14 @@ pub fn check_claim_cap(state: &State, input: &Input<'_>, hold: &Hold, claimed: u
 
 /// Records a charge above the hold and posts the part paid from available funds.
 pub fn charge_beyond(state: &mut State, hold: &Hold, parts: Split) {
-    let charged = sum(parts.available, parts.claimed, "a capture leaves u128");
+    let charged = sum(
+        parts.available,
+        parts.claimed,
+        "capture amount overflows u128",
+    );
     if charged > 0 {
         let before = state.terms.get(hold.terms).beyond;
-        let beyond = sum(before, charged, "more was charged than fits");
+        let beyond = sum(before, charged, "total charged overflows u128");
         state.set_beyond(hold.terms, beyond);
     }
     if parts.available > 0 {
@@ -110,7 +118,7 @@ pub fn add_claim(
         status: ClaimStatus::Open,
     });
     state.put_claim(Claim {
-        amount: sum(row.amount, amount, "a claim leaves u128"),
+        amount: sum(row.amount, amount, "claim amount overflows u128"),
         ended_at_ns: 0,
         status: ClaimStatus::Open,
         ..row
@@ -154,7 +162,7 @@ fn pay(state: &mut State, effects: &mut Effects, input: &Input<'_>, asked: &PayC
     state.count(counting, input.principal, None);
     state.post(debit_slot, claim.payee, amount);
     let mut paid = Claim {
-        paid: sum(claim.paid, amount, "more of a claim was paid than fits"),
+        paid: sum(claim.paid, amount, "claim's paid amount overflows u128"),
         ..claim
     };
     if paid.rest() == 0 {
@@ -187,7 +195,11 @@ fn waive(state: &mut State, input: &Input<'_>, asked: &PayClaim) -> Outcome {
 
     state.count(counting, input.principal, None);
     state.put_claim(Claim {
-        waived: sum(claim.waived, claim.rest(), "more was waived than was owed"),
+        waived: sum(
+            claim.waived,
+            claim.rest(),
+            "claim's waived amount overflows u128",
+        ),
         ended_at_ns: input.t,
         status: ClaimStatus::Waived,
         ..claim

@@ -94,7 +94,7 @@ pub fn grant(state: &mut State, effects: &mut Effects, input: &Input<'_>) -> Out
 
     let unit = pool.unit;
     let pool = state.account_mut(pool_slot);
-    pool.debits_posted = sum(pool.debits_posted, amount, "debits_posted leaves u128");
+    pool.debits_posted = sum(pool.debits_posted, amount, "debits_posted overflows u128");
     let account = state.insert_account(id, input.principal, unit, account_flag::GRANT);
     state.account_mut(account).credits_posted = amount;
     state.insert_grant(Grant {

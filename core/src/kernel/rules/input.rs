@@ -294,7 +294,7 @@ pub fn check_funds(account: &Account, amount: u128) -> Outcome {
         return Ok(());
     }
     // Cannot overflow: available + debits_pending equals credits + limit - debits_posted.
-    let with_held = sum(available, account.debits_pending, "funds leave u128");
+    let with_held = sum(available, account.debits_pending, "funds overflow u128");
     Err(if amount <= with_held {
         Code::FundsHeld
     } else {
@@ -314,7 +314,7 @@ pub fn check_credit_room(account: &Account, amount: u128) -> Outcome {
     let taken = sum(
         account.credits_posted,
         account.credit_limit,
-        "credits and credit limit leave u128",
+        "posted credits plus credit limit overflow u128",
     );
     check_room(taken, amount)
 }

@@ -93,7 +93,11 @@ pub fn meter(state: &mut State, effects: &mut Effects, input: &Input<'_>) -> Out
     let served = Some((metered.model, &regions[..]));
     let shares = share::of_grants(state, input.t, [payer, payee], served, amount);
     let shares = shares.unwrap_or_else(|| Shares::none(amount));
-    let own = difference(amount, shares.totals().0, "grants pay more than a METER");
+    let own = difference(
+        amount,
+        shares.totals().0,
+        "grant shares exceed the METER amount",
+    );
     check_funds(payer, own)?;
     check_credit_room(payee, amount)?;
 
@@ -125,7 +129,7 @@ fn pay_all(
     let own = difference(
         shares.whole,
         shares.totals().0,
-        "grants pay more than a METER",
+        "grant shares exceed the METER amount",
     );
     state.post(payers.payer, payers.payee, own);
     let source = Source::of_card(card);

@@ -118,7 +118,7 @@ pub fn extend(state: &mut State, input: &Input<'_>) -> Outcome {
     check_room(payee.credits_pending, additional)?;
 
     state.add_pending((&hold).into(), additional);
-    let maximum = sum(hold.maximum, additional, "a hold's maximum leaves u128");
+    let maximum = sum(hold.maximum, additional, "hold maximum overflows u128");
     // The requested expiry is either 0 (unchanged) or not before the current one.
     let expires_at_ns = expires_at_ns.max(hold.expires_at_ns);
     state.extend_hold(slot, maximum, expires_at_ns);
@@ -196,7 +196,11 @@ pub fn capture(state: &mut State, effects: &mut Effects, input: &Input<'_>) -> O
     let debt_limit = terms.map_or(0, |terms| terms.debt_limit);
     let is_below = cumulative.saturating_sub(hold.maximum) <= debt_limit;
     require(is_below, Code::CaptureExceedsHold)?;
-    let step = difference(cumulative, charged, "capture below what was charged");
+    let step = difference(
+        cumulative,
+        charged,
+        "capture is less than the amount already charged",
+    );
     let parts = debt::split(state, &hold, step);
     // A hold placed under a mandate never creates a claim.
     let may_owe = state.mandate_of(&hold) == ZERO_ID;
@@ -234,7 +238,7 @@ fn pay(
     let captured = sum(
         hold.captured,
         parts.pinned,
-        "a hold paid more than it holds",
+        "captured amount overflows u128",
     );
     if hold.shares != Slot::MAX && parts.pinned > 0 {
         let at = (input.index, input.t);

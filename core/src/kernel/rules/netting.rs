@@ -263,10 +263,18 @@ fn pin_instead(state: &mut State, unit: Slot, positions: &[Position], instead_of
             continue;
         }
         let account = state.account_mut(slot);
-        let debits = difference(account.debits_pending, was_due, "a pin is not there");
-        account.debits_pending = sum(debits, due, "debits_pending leaves u128");
-        let credits = difference(account.credits_pending, owed, "a pin is not there");
-        account.credits_pending = sum(credits, owes, "credits_pending leaves u128");
+        let debits = difference(
+            account.debits_pending,
+            was_due,
+            "reserved net position is missing from debits_pending",
+        );
+        account.debits_pending = sum(debits, due, "debits_pending overflows u128");
+        let credits = difference(
+            account.credits_pending,
+            owed,
+            "reserved net position is missing from credits_pending",
+        );
+        account.credits_pending = sum(credits, owes, "credits_pending overflows u128");
         account.credit_limit = account.credit_limit.max(account.use_of_credit());
     }
 }
@@ -390,18 +398,34 @@ fn pay(state: &mut State, unit: Slot, positions: &[Position]) {
         let (owes, due) = positions[usize::from(member.place)];
         let before = *state.accounts.get(slot);
         let mut after = before;
-        after.debits_pending = difference(before.debits_pending, due, "a pin is gone");
-        after.debits_posted = sum(before.debits_posted, due, "debits leave u128");
-        after.credits_pending = difference(before.credits_pending, owes, "a pin is gone");
-        after.credits_posted = sum(before.credits_posted, owes, "credits leave u128");
+        after.debits_pending = difference(
+            before.debits_pending,
+            due,
+            "reserved net position is missing from debits_pending",
+        );
+        after.debits_posted = sum(before.debits_posted, due, "debits_posted overflows u128");
+        after.credits_pending = difference(
+            before.credits_pending,
+            owes,
+            "reserved net position is missing from credits_pending",
+        );
+        after.credits_posted = sum(before.credits_posted, owes, "credits_posted overflows u128");
         after.credit_limit = member.maximum.max(after.use_of_credit());
         if owes != due || after.credit_limit != before.credit_limit {
             *state.account_mut(slot) = after;
         }
         if owes != due {
             let settlement = state.account_mut(member.settlement);
-            settlement.debits_posted = sum(settlement.debits_posted, owes, "debits leave u128");
-            settlement.credits_posted = sum(settlement.credits_posted, due, "credits leave u128");
+            settlement.debits_posted = sum(
+                settlement.debits_posted,
+                owes,
+                "debits_posted overflows u128",
+            );
+            settlement.credits_posted = sum(
+                settlement.credits_posted,
+                due,
+                "credits_posted overflows u128",
+            );
         }
     }
 }

@@ -153,7 +153,7 @@ fn prices_of<'a>(state: &'a State, terms: &Terms) -> Prices<'a> {
     } else {
         state.cards.find_row(terms.card).map(Prices::Card)
     };
-    prices.unwrap_or_else(|| broken("the prices of an open hold were forgotten"))
+    prices.unwrap_or_else(|| broken("prices of an open hold were pruned"))
 }
 
 /// The source of prices: a rate card or a quote.

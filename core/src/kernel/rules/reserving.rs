@@ -210,7 +210,11 @@ fn find_money(state: &State, input: &Input<'_>, asked: &Asked, deal: &Deal) -> R
         Some(_) => None, // Grants never fund cross-ledger payments.
     };
     let granted = shares.map_or(0, |shares| shares.totals().0);
-    let own = difference(asked.maximum, granted, "grants pay more than a hold");
+    let own = difference(
+        asked.maximum,
+        granted,
+        "grant shares exceed the hold's maximum",
+    );
     check_funds(payer, own)?;
     check_room(payee.credits_pending, asked.maximum)?;
     Ok(Money {
@@ -269,7 +273,14 @@ fn open_hold(
         state.use_mandate(slot, asked.maximum);
     }
     if let Some(quote) = &deal.quote {
-        state.redeem(quote, sum(asked.maximum, debt, "a quote beyond u128"));
+        state.redeem(
+            quote,
+            sum(
+                asked.maximum,
+                debt,
+                "maximum plus debt limit overflows u128",
+            ),
+        );
     }
     input.remember_reference(state, GROUP);
 }

@@ -156,12 +156,12 @@ pub fn pay(
     let due = split(cumulative.min(shares.whole), maxima, shares.whole);
     let own_before = hold.captured - shares.totals().1;
     let own = cumulative - due.iter().sum::<u128>();
-    let step = difference(own, own_before, "a payer's part goes down");
+    let step = difference(own, own_before, "payer's share of a capture decreased");
     state.post_pending(hold.into(), step);
-    let told = sum(step, source.beyond, "a capture leaves u128");
+    let told = sum(step, source.beyond, "capture amount overflows u128");
     effects.push_from(state, Cause::Capture, index, hold.into(), told, source);
     for (share, after) in shares.parts_mut().iter_mut().zip(due) {
-        let step = difference(after, share.paid, "a share goes down");
+        let step = difference(after, share.paid, "grant's share of a capture decreased");
         if step == 0 {
             continue;
         }
@@ -216,7 +216,7 @@ fn grant_of(state: &State, id: Id16) -> Slot {
     state
         .grants
         .find(id)
-        .unwrap_or_else(|| broken("a grant was forgotten while it was pinned"))
+        .unwrap_or_else(|| broken("grant was pruned while a hold reserved its funds"))
 }
 
 /// Moves `amount` from a grant back to its pool, capped to avoid `u128` overflow.
@@ -232,13 +232,21 @@ pub fn give_back(
     let taken = sum(
         pool.credits_posted,
         pool.credit_limit,
-        "credits and credit limit leave u128",
+        "posted credits plus credit limit overflow u128",
     );
     let returned = amount.min(u128::MAX - taken);
     let account = state.account_mut(grant.account);
-    account.debits_posted = sum(account.debits_posted, returned, "debits_posted leaves u128");
+    account.debits_posted = sum(
+        account.debits_posted,
+        returned,
+        "debits_posted overflows u128",
+    );
     let pool = state.account_mut(grant.pool);
-    pool.credits_posted = sum(pool.credits_posted, returned, "credits_posted leaves u128");
+    pool.credits_posted = sum(
+        pool.credits_posted,
+        returned,
+        "credits_posted overflows u128",
+    );
     let pin = Pin {
         id: ZERO_ID,
         payer: grant.account,

@@ -238,7 +238,7 @@ impl State {
     #[inline]
     pub fn count(&mut self, counting: Counting, principal: Slot, pin: Option<Id16>) {
         for (key, limit, amount) in counting.0 {
-            let used = sum(limit.used, amount, "a limit's count leaves u128");
+            let used = sum(limit.used, amount, "limit usage overflows u128");
             self.put_limit(key, Some(Limit { used, ..limit }));
             if let Some(pin) = pin {
                 self.mark(principal, (pin, key), limit.since_ns, amount);
@@ -250,7 +250,7 @@ impl State {
     fn mark(&mut self, principal: Slot, key: (Id16, LimitKey), since_ns: u64, amount: u128) {
         let amount = match self.marks.get(&key) {
             Some(mark) if mark.since_ns == since_ns => {
-                sum(mark.amount, amount, "a mark leaves u128")
+                sum(mark.amount, amount, "limit mark overflows u128")
             }
             _ => amount,
         };

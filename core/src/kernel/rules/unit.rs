@@ -98,9 +98,17 @@ pub fn issue(state: &mut State, input: &Input<'_>) -> Outcome {
     check_credit_room(credit, amount)?;
 
     let issuance = state.account_mut(unit.account);
-    issuance.debits_posted = sum(issuance.debits_posted, amount, "debits_posted leaves u128");
+    issuance.debits_posted = sum(
+        issuance.debits_posted,
+        amount,
+        "debits_posted overflows u128",
+    );
     let credit = state.account_mut(credit_slot);
-    credit.credits_posted = sum(credit.credits_posted, amount, "credits_posted leaves u128");
+    credit.credits_posted = sum(
+        credit.credits_posted,
+        amount,
+        "credits_posted overflows u128",
+    );
     input.remember_reference(state, GROUP);
     Ok(())
 }
@@ -131,12 +139,12 @@ pub fn burn(state: &mut State, input: &Input<'_>) -> Outcome {
     check_credit_room(state.accounts.get(issuance_slot), amount)?;
 
     let debit = state.account_mut(debit_slot);
-    debit.debits_posted = sum(debit.debits_posted, amount, "debits_posted leaves u128");
+    debit.debits_posted = sum(debit.debits_posted, amount, "debits_posted overflows u128");
     let issuance = state.account_mut(issuance_slot);
     issuance.credits_posted = sum(
         issuance.credits_posted,
         amount,
-        "credits_posted leaves u128",
+        "credits_posted overflows u128",
     );
     input.remember_reference(state, GROUP);
     Ok(())

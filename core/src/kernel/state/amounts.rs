@@ -11,9 +11,17 @@ impl State {
     /// Reserves `amount` by adding it to both accounts' pending totals.
     pub fn add_pending(&mut self, pin: Pin, amount: u128) {
         let payer = self.account_mut(pin.payer);
-        payer.debits_pending = sum(payer.debits_pending, amount, "debits_pending leaves u128");
+        payer.debits_pending = sum(
+            payer.debits_pending,
+            amount,
+            "debits_pending overflows u128",
+        );
         let payee = self.account_mut(pin.payee);
-        payee.credits_pending = sum(payee.credits_pending, amount, "credits_pending leaves u128");
+        payee.credits_pending = sum(
+            payee.credits_pending,
+            amount,
+            "credits_pending overflows u128",
+        );
     }
 
     /// Releases a reserved amount.
@@ -22,13 +30,13 @@ impl State {
         payer.debits_pending = difference(
             payer.debits_pending,
             amount,
-            "debits_pending below what is pinned",
+            "debits_pending is less than the reserved amount",
         );
         let payee = self.account_mut(pin.payee);
         payee.credits_pending = difference(
             payee.credits_pending,
             amount,
-            "credits_pending below what is pinned",
+            "credits_pending is less than the reserved amount",
         );
     }
 
@@ -42,10 +50,14 @@ impl State {
     #[inline]
     pub fn post(&mut self, debit: Slot, credit: Slot, amount: u128) {
         let payer = self.account_mut(debit);
-        payer.debits_posted = sum(payer.debits_posted, amount, "debits_posted leaves u128");
+        payer.debits_posted = sum(payer.debits_posted, amount, "debits_posted overflows u128");
         let is_deferred = payer.is(account_flag::DEFERRED);
         let payee = self.account_mut(credit);
-        payee.credits_posted = sum(payee.credits_posted, amount, "credits_posted leaves u128");
+        payee.credits_posted = sum(
+            payee.credits_posted,
+            amount,
+            "credits_posted overflows u128",
+        );
         if is_deferred {
             self.owe(debit, credit, amount);
         }

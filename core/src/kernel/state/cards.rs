@@ -46,7 +46,7 @@ impl State {
         let line = *self.price_lines.get(slot);
         let card = self.cards.get_mut(line.card);
         if card.lines.pop() != Some(slot) {
-            broken("the last line of a card is not the one to take back");
+            broken("price line to roll back is not the last line of its card");
         }
         card.tree.pop();
         if let Some(lines) = card.places.get_mut(&line.place()) {
@@ -103,35 +103,36 @@ impl State {
             let is_whole = !card.life.is_published || card.lines.len() == card.line_count as usize;
             let has_room = card.lines.len() <= card.line_count as usize;
             if !is_whole || !has_room || indexed != card.lines.len() || models as usize != indexed {
-                problems.push("the lines of a card are not those that it has".to_owned());
+                problems
+                    .push("rate card's line count does not match its lines or indexes".to_owned());
             }
             let are_in_order = (0_u32..).zip(&card.lines).all(|(index, &line)| {
                 let line = self.price_lines.get(line);
                 line.index == index && line.card == slot
             });
             if !are_in_order {
-                problems.push("the lines of a card are not in order".to_owned());
+                problems.push("rate card's lines are out of order".to_owned());
             }
             let life = card.life;
             if life.is_published != (life.published_at_ns != 0)
                 || (life.superseded_from_ns != 0 && !life.is_published)
             {
-                problems.push("status and times of a card contradict each other".to_owned());
+                problems.push("rate card status is inconsistent with its timestamps".to_owned());
             }
             if !self.is_past(card.created_at_ns) || !self.is_past_or_zero(life.published_at_ns) {
-                problems.push("a card was made in the future".to_owned());
+                problems.push("rate card timestamp is in the future".to_owned());
             }
             if card.places.values().any(|slots| self.have_overlap(slots)) {
-                problems.push("two lines of a card overlap".to_owned());
+                problems.push("two price lines of a rate card overlap".to_owned());
             }
         }
         if lines != self.price_lines.len() {
-            problems.push("a price line without a card".to_owned());
+            problems.push("price line belongs to no rate card".to_owned());
         }
         let priced = self.holds.rows().filter(|hold| hold.terms != Slot::MAX);
         let fitting = priced.filter(|hold| self.terms.find(hold.id) == Some(hold.terms));
         if fitting.count() != self.terms.len() {
-            problems.push("terms without a hold, or a hold without its terms".to_owned());
+            problems.push("terms rows do not match the priced holds".to_owned());
         }
     }
 

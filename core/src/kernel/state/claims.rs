@@ -90,12 +90,12 @@ impl State {
                     && is_open == (row.checked_rest() != Some(0))
                     && is_open == (row.ended_at_ns == 0)
                     && (row.status != ClaimStatus::Waived || row.waived > 0),
-                "status, amounts and end of a claim contradict each other",
+                "claim status is inconsistent with its amounts or end time",
             );
             problem(
                 self.is_past(row.opened_at_ns.max(row.ended_at_ns))
                     && (is_open || row.opened_at_ns <= row.ended_at_ns),
-                "a claim was opened or paid in the future",
+                "claim timestamps are in the future or out of order",
             );
             for side in row.sides().into_iter().filter(|_| is_open) {
                 *open_claims.entry(side).or_default() += 1;
@@ -105,13 +105,13 @@ impl State {
                 let fits = (hold.payer, hold.payee) == (row.payer, row.payee);
                 fits && hold.terms != Slot::MAX && row.amount <= self.terms.get(hold.terms).beyond
             });
-            problem(is_its, "a claim is not that of its hold");
+            problem(is_its, "claim does not match its hold");
         }
         let ended = self.claims.values().filter(|row| !row.is_open());
         let ended: BTreeSet<_> = ended.map(|row| (row.ended_at_ns, row.id)).collect();
         problem(
             open_claims == self.open_claims && ended == self.ended_claims,
-            "an index of the claims is wrong",
+            "claim index is inconsistent",
         );
         for hold in self.holds.rows().filter(|hold| hold.terms != Slot::MAX) {
             let terms = self.terms.get(hold.terms);
@@ -119,7 +119,7 @@ impl State {
             let above = charged.map(|charged| charged.saturating_sub(hold.maximum));
             problem(
                 above.is_some_and(|above| above <= terms.debt_limit),
-                "a hold charged more than its payer has signed for",
+                "hold was charged more than its maximum plus its debt limit",
             );
         }
     }

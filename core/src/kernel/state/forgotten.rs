@@ -84,7 +84,7 @@ impl State {
         }
         let keys = &mut self.principals.get_mut(key.principal).keys;
         let Some(at) = keys.iter().position(|&other| other == slot) else {
-            broken("a key is forgotten that its principal does not have")
+            broken("key to prune not found among its principal's keys")
         };
         keys.remove(at);
         self.keys.remove(slot);

@@ -92,7 +92,7 @@ impl State {
             let grants = &mut self.principals.get_mut(grant.grantee).grants;
             match grants.iter().position(|&other| other == slot) {
                 Some(at) => grants.remove(at),
-                None => broken("a live grant is none of its grantee's"),
+                None => broken("open grant not found among its grantee's grants"),
             };
         } else if grant.life.settled_at_ns != 0 {
             self.settled.remove(grant.life.settled_at_ns, grant.id);
@@ -128,7 +128,7 @@ impl State {
         self.principals.get_mut(registrar).relation_count -= 1;
         self.relations
             .remove(&key)
-            .unwrap_or_else(|| broken("a relation that is not there ends"))
+            .unwrap_or_else(|| broken("relation to remove not found"))
     }
 
     /// Appends any violated invariants of grants and shares to `problems`.
@@ -142,7 +142,7 @@ impl State {
         for grant in self.grants.rows() {
             problem(
                 self.is_whole(grant),
-                "status, times, account or lists of a grant contradict each other",
+                "grant's status, timestamps, account or lists are inconsistent",
             );
             if grant.is_open() {
                 open.push(grant.expires_at_ns);
@@ -154,23 +154,23 @@ impl State {
             self.grant_expiries.len() == open.len()
                 && self.grant_expiries.next_ns() == next
                 && self.settled.len() == settled,
-            "the order of grants is wrong",
+            "grant schedules are inconsistent",
         );
         let are_whole = self.grants.rows().all(|grant| self.is_whole(grant));
         let with_shares = || self.holds.rows().filter(|hold| hold.shares != Slot::MAX);
         problem(
             with_shares().count() == self.shares.len(),
-            "shares without a hold",
+            "shares rows do not match the grant-funded holds",
         );
         for hold in with_shares() {
             let shares = self.shares.get(hold.shares);
             problem(
                 shares.hold == hold.id && are_in_proportion(hold, shares),
-                "the shares of a hold are not those that it has",
+                "hold's shares are inconsistent with its amounts",
             );
             if hold.status == HoldStatus::Open && are_whole {
                 let pays = self.pays_within_earmarks(hold, shares);
-                problem(pays, "a grant pays outside of its earmark");
+                problem(pays, "grant funds a hold outside its restrictions");
             }
         }
     }
@@ -237,7 +237,7 @@ pub fn is_earmarked(
     let earmarks = &grant.earmarks;
     let is_listed = |list: Id16, id: &Id16| match state.lists.find_row(list) {
         Some(list) => list.has(id),
-        None => broken("a grant names a list that is not there"),
+        None => broken("grant refers to an unknown list"),
     };
     let provider_id = state.principals.get(provider).id;
     if provider == grant.grantee || are_related(state, grant, provider_id) {

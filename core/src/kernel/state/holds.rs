@@ -64,7 +64,7 @@ impl State {
     pub fn end_hold(&mut self, slot: Slot, status: HoldStatus, t: u64) {
         let hold = self.holds.get_mut(slot);
         if hold.status != HoldStatus::Open {
-            broken("a hold ends once");
+            broken("hold has already ended");
         }
         self.journal.note(|| Undo::HoldChanged(slot, *hold));
         hold.status = status;
@@ -124,7 +124,7 @@ impl State {
     pub fn change_channel(&mut self, slot: Slot, channel: Channel) {
         let before = *self.channels.get(slot);
         if before.status == ChannelStatus::Closed {
-            broken("a channel is closed once");
+            broken("channel is already closed");
         }
         self.journal.note(|| Undo::ChannelChanged(slot, before));
         self.rewrite_channel(slot, channel);

@@ -65,10 +65,10 @@ impl State {
         }
         for sums in sums {
             if sums[0] != sums[1] {
-                problems.push("posted debits and credits of a unit differ".to_owned());
+                problems.push("a unit's posted debits and credits differ".to_owned());
             }
             if sums[2] != sums[3] {
-                problems.push("pending debits and credits of a unit differ".to_owned());
+                problems.push("a unit's pending debits and credits differ".to_owned());
             }
         }
     }
@@ -81,7 +81,7 @@ impl State {
         };
         for account in self.accounts.rows() {
             if !account.is(account_flag::ISSUANCE) && is_below_zero(account) {
-                problems.push("available is below zero".to_owned());
+                problems.push("available balance is negative".to_owned());
             }
         }
     }
@@ -90,26 +90,26 @@ impl State {
         let mut pending: Vec<[Total; 2]> = by_slot(&self.accounts);
         for hold in self.holds.rows() {
             if hold.captured > hold.maximum {
-                problems.push("a hold paid more than it holds".to_owned());
+                problems.push("captured amount exceeds the hold's maximum".to_owned());
             } else if hold.status == HoldStatus::Open {
                 self.add_pinned(hold, &mut pending);
             }
             if (hold.status == HoldStatus::Open) != (hold.ended_at_ns == 0) {
-                problems.push("status and end of a hold contradict each other".to_owned());
+                problems.push("hold status is inconsistent with its end time".to_owned());
             }
         }
         for channel in self.channels.rows() {
             let is_closed = channel.status == ChannelStatus::Closed;
             let is_closing = channel.status == ChannelStatus::Closing;
             if channel.paid > channel.deposit || channel.paid > channel.highest {
-                problems.push("a channel paid more than its deposit or its vouchers".to_owned());
+                problems.push("channel paid more than its deposit or its vouchers".to_owned());
             } else if !is_closed {
                 pending[channel.payer as usize][0].add(channel.rest());
                 pending[channel.payee as usize][1].add(channel.rest());
             }
             if is_closed != (channel.ended_at_ns != 0) || is_closing != (channel.closes_at_ns != 0)
             {
-                problems.push("status and times of a channel contradict each other".to_owned());
+                problems.push("channel status is inconsistent with its timestamps".to_owned());
             }
         }
         let closed = self
@@ -126,7 +126,9 @@ impl State {
             let columns = [account.debits_pending, account.credits_pending].map(exact);
             if pending[slot as usize] != columns {
                 problems.push(
-                    "pending columns are not the rests of holds, channels and positions".to_owned(),
+                    "pending totals do not match the open holds, channels and net \
+                         positions"
+                        .to_owned(),
                 );
             }
         }
@@ -156,19 +158,19 @@ impl State {
             cited.sequence < self.next_sequence && self.is_past(cited.timestamp_ns)
         };
         for row in self.corrections.values() {
-            problem(
-                is_earlier(&row.cited),
-                "a record of the future is corrected",
-            );
+            problem(is_earlier(&row.cited), "correction cites a future record");
             let is_below = row.corrected > 0 && row.corrected <= row.cited.amount;
-            problem(is_below, "more was given back than a record moved");
+            problem(
+                is_below,
+                "corrected amount is zero or exceeds the original payment",
+            );
         }
         for row in self.disputes.values() {
-            problem(is_earlier(&row.cited), "a record of the future is disputed");
+            problem(is_earlier(&row.cited), "dispute cites a future record");
             let amounts = [row.accepted, row.disputed, row.cited.amount];
             problem(
                 amounts.is_sorted() && row.disputed > 0,
-                "amounts of a dispute contradict each other",
+                "dispute amounts are inconsistent",
             );
             let is_accepted = row.status == DisputeStatus::Accepted;
             let is_open = row.status == DisputeStatus::Open;
@@ -179,12 +181,12 @@ impl State {
                 is_accepted == (row.accepted > 0)
                     && is_open == (row.answered_at_ns == 0)
                     && is_in_order,
-                "status, amount and times of a dispute contradict each other",
+                "dispute status is inconsistent with its amount or timestamps",
             );
             let corrected = self.corrections.get(&row.cited.sequence);
             problem(
                 !is_accepted || corrected.is_some_and(|total| total.corrected >= row.accepted),
-                "an accepted dispute was not given back",
+                "accepted dispute has no matching correction",
             );
         }
         let parties = self.disputes.values().flat_map(|row| {
@@ -194,7 +196,7 @@ impl State {
         let parties: BTreeSet<_> = parties.collect();
         problem(
             parties == self.dispute_parties,
-            "the parties of the disputes are wrong",
+            "index of dispute parties is inconsistent",
         );
     }
 
@@ -261,7 +263,7 @@ impl State {
         }
         for slot in self.principals.slots() {
             if !same_counts(self.principals.get(slot), &counted[slot as usize]) {
-                problems.push("counters of a principal are wrong".to_owned());
+                problems.push("a principal's counters do not match its rows".to_owned());
             }
         }
     }
@@ -313,20 +315,23 @@ impl State {
             (
                 self.expiries.len() == open.len()
                     && self.ended.len() + open.len() == self.holds.len(),
-                "a hold is neither open nor ended",
+                "hold is in neither the open nor the ended index",
             ),
-            (self.expiries.next_ns() == next, "the next expiry is wrong"),
+            (
+                self.expiries.next_ns() == next,
+                "cached next hold expiry is incorrect",
+            ),
             (
                 self.closings.is_of(closing) && self.closed.is_of(closed),
-                "the order of closing or closed channels is wrong",
+                "schedule of closing or closed channels is inconsistent",
             ),
             (
                 self.closed.last_ns().is_none_or(|last| self.is_past(last)),
-                "a channel was closed in the future",
+                "channel closing time is in the future",
             ),
             (
                 holds().all(|hold| self.is_past(hold.created_at_ns)),
-                "a hold was made in the future",
+                "hold creation time is in the future",
             ),
             (
                 self.ended.iter().is_sorted_by_key(ended)
@@ -334,7 +339,7 @@ impl State {
                         .ended
                         .back()
                         .is_none_or(|slot| self.is_past(ended(slot).0)),
-                "ended holds are not in the order in which they ended",
+                "ended holds are not sorted by end time",
             ),
             (
                 self.are_in_log_order(
@@ -342,7 +347,7 @@ impl State {
                         .iter()
                         .map(|row| (row.first_sequence, row.block_timestamp_ns)),
                 ),
-                "live ids are not in the order of the log",
+                "live envelope IDs are not in log order",
             ),
             (
                 self.are_in_log_order(
@@ -350,11 +355,11 @@ impl State {
                         .iter()
                         .map(|row| (row.sequence, row.timestamp_ns)),
                 ),
-                "references are not in the order of the log",
+                "references are not in log order",
             ),
             (
                 self.symbols.len() == self.units.len() && self.name_texts.len() == self.names.len(),
-                "an index has another size than its table",
+                "symbol or name index size does not match its table",
             ),
         ];
         let broken = checks.iter().filter(|(holds, _)| !holds);

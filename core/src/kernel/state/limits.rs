@@ -109,7 +109,11 @@ impl State {
             let marks: Vec<_> = self.marks_of(pin).collect();
             for (key, mark) in marks {
                 if key.window == LimitWindow::Held && mark.amount > rest {
-                    let paid = difference(mark.amount, rest, "a mark below what is held");
+                    let paid = difference(
+                        mark.amount,
+                        rest,
+                        "limit mark is less than the amount still reserved",
+                    );
                     self.uncount(&key, mark.since_ns, paid);
                     let left = Mark {
                         amount: rest,
@@ -130,7 +134,7 @@ impl State {
             let used = difference(
                 limit.used,
                 amount,
-                "a limit gives back more than it counted",
+                "released amount exceeds the limit's usage",
             );
             self.put_limit(*key, Some(Limit { used, ..limit }));
         }
@@ -142,14 +146,17 @@ impl State {
                 problems.push(what.to_owned());
             }
         };
-        problem(self.are_lines_right(), "a line of keys is wrong");
+        problem(
+            self.are_lines_right(),
+            "key rotation or delegation links are inconsistent",
+        );
         let mut marked: BTreeMap<LimitKey, Option<u128>> = BTreeMap::new();
         for ((pin, key), mark) in &self.marks {
             let rest = self.marked_rest(*pin);
             let fits = |rest| key.window != LimitWindow::Held || mark.amount <= rest;
             problem(
                 rest.is_some_and(fits),
-                "a mark of what does not pin so much",
+                "limit mark has no hold or channel that reserves its amount",
             );
             let limit = self.limits.get(key);
             if limit.is_some_and(|limit| limit.since_ns == mark.since_ns) {
@@ -163,10 +170,10 @@ impl State {
             let counts = |total: u128| total <= limit.used && (!is_held || total == limit.used);
             problem(
                 marked.is_some_and(counts) && self.is_past(limit.since_ns),
-                "a limit has not counted what is marked",
+                "limit usage is inconsistent with its marks",
             );
             let has_zone = limit.zone == ZERO_ID || self.zones.contains_key(&limit.zone);
-            problem(has_zone, "a limit in a zone that is not there");
+            problem(has_zone, "limit refers to an unknown time zone");
             let of_first = key.target != LimitTarget::Key
                 || self
                     .keys
@@ -174,7 +181,7 @@ impl State {
                     .is_some_and(|row| row.line == Slot::MAX);
             problem(
                 of_first,
-                "a limit of a key that is not the first of its line",
+                "limit refers to a key that is not the first in its rotation chain",
             );
         }
         let marked = self.marks.keys().filter_map(|(pin, _)| {
@@ -184,12 +191,12 @@ impl State {
         let in_grace: BTreeMap<Id16, u64> = marked.collect();
         problem(
             self.in_grace.is_of(in_grace.into_values()),
-            "the order of holds that expired on debt is wrong",
+            "schedule of holds in their grace period is inconsistent",
         );
         let owners = self.limits.iter().map(|(key, row)| (row.owner, *key));
         problem(
             owners.collect::<BTreeSet<_>>() == self.limit_owners,
-            "the owners of the limits are wrong",
+            "index of limits by principal is inconsistent",
         );
     }
 

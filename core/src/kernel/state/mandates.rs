@@ -25,7 +25,7 @@ impl State {
     pub fn use_mandate(&mut self, slot: Slot, amount: u128) {
         let mandate = self.mandates.get_mut(slot);
         self.journal.note(|| Undo::MandateChanged(slot, *mandate));
-        mandate.used = sum(mandate.used, amount, "a mandate's use leaves u128");
+        mandate.used = sum(mandate.used, amount, "mandate usage overflows u128");
     }
 
     /// Returns the ID of the mandate that a hold was placed under, or the zero ID.
@@ -50,14 +50,22 @@ impl State {
             let rest = self.uncharged(&hold);
             let mandate = self.mandates.get_mut(slot);
             self.journal.note(|| Undo::MandateChanged(slot, *mandate));
-            mandate.used = difference(mandate.used, rest, "a mandate counts less than its holds");
+            mandate.used = difference(
+                mandate.used,
+                rest,
+                "mandate usage is less than its holds reserve",
+            );
         }
     }
 
     /// Returns the part of a hold's maximum that has not been charged.
     fn uncharged(&self, hold: &Hold) -> u128 {
         let beyond = self.terms_of(hold).map_or(0, |terms| terms.beyond);
-        difference(hold.rest(), beyond, "a hold charged more than it may")
+        difference(
+            hold.rest(),
+            beyond,
+            "hold was charged more than its maximum",
+        )
     }
 
     /// Updates a mandate and its indexes, without an undo entry.
@@ -128,12 +136,12 @@ impl State {
                 && (row.ended_at_ns == 0
                     || row.created_at_ns < row.ended_at_ns && row.ended_at_ns < row.expires_at_ns);
             if !is_within || !is_in_order {
-                problems.push("caps, use or times of a mandate contradict each other".to_owned());
+                problems.push("mandate's caps, usage or timestamps are inconsistent".to_owned());
             }
         }
         let ends = self.mandates.rows().map(Mandate::over_at_ns);
         if !self.mandate_ends.is_of(ends) {
-            problems.push("the order of mandates is wrong".to_owned());
+            problems.push("mandate schedule is inconsistent".to_owned());
         }
     }
 }

@@ -19,13 +19,13 @@ impl State {
     pub fn netting_of(&self, unit: Slot) -> &Netting {
         self.netting
             .get(&unit)
-            .unwrap_or_else(|| broken("a deferred account of a unit that is not"))
+            .unwrap_or_else(|| broken("netting state not found: the unit is not deferred"))
     }
 
     fn netting_mut(&mut self, unit: Slot) -> &mut Netting {
         self.netting
             .get_mut(&unit)
-            .unwrap_or_else(|| broken("a deferred account of a unit that is not"))
+            .unwrap_or_else(|| broken("netting state not found: the unit is not deferred"))
     }
 
     pub fn is_member(&self, account: Slot) -> bool {
@@ -41,7 +41,7 @@ impl State {
         let netting = self.netting_mut(unit);
         let pair = (netting.place_of(debtor), netting.place_of(creditor));
         let before = netting.open.get(pair.0, pair.1);
-        let after = sum(before, amount, "a pair leaves u128");
+        let after = sum(before, amount, "debt between two members overflows u128");
         netting.open.set(pair.0, pair.1, after);
         self.journal
             .note(|| Undo::Netting(NettingUndo::PairSet(unit, pair, before)));
@@ -180,7 +180,7 @@ impl State {
                 closed.positions_hash.take();
                 std::mem::replace(&mut closed.positions, positions)
             }
-            None => broken("positions of a closed window that is not there"),
+            None => broken("no closed netting window to set positions for"),
         }
     }
 
@@ -236,7 +236,7 @@ impl State {
         };
         problem(
             self.are_waiting(),
-            "netting waits for other disputes than it should",
+            "index of disputes waiting for netting is inconsistent",
         );
         let mut of_units: HashMap<Slot, Vec<Slot>> = HashMap::new();
         for slot in self.accounts.slots() {
@@ -249,7 +249,7 @@ impl State {
             let is_issuance = account.is(account_flag::ISSUANCE);
             problem(
                 is_flagged == (is_deferred && !is_issuance),
-                "the flag of a deferred account is not that of its unit",
+                "account's DEFERRED flag does not match its unit",
             );
         }
         for (&unit, netting) in &self.netting {
@@ -297,11 +297,11 @@ impl State {
                 && members.contains_key(&creditor)
         };
         if !netting.all_pairs().all(has_members) {
-            return Some("a pair of a deferred unit is none of its members");
+            return Some("debt pair is zero or is not between two netting members");
         }
         let closed = netting.closed.iter().map(|closed| &closed.pairs);
         if !closed.chain([&netting.open]).all(Pairs::is_even) {
-            return Some("what is owed in a deferred unit is not what is due");
+            return Some("amounts owed and due in a deferred unit do not match");
         }
         let mut sides: HashMap<Slot, (u128, u128)> = HashMap::new();
         for ((debtor, creditor), amount) in netting.all_pairs() {
@@ -315,7 +315,7 @@ impl State {
                 && (account.debits_posted > account.credits_posted) == (owes > due)
         });
         if !is_exact {
-            return Some("the pairs of unsettled windows are not the position of an account");
+            return Some("unsettled debts do not match an account's balance");
         }
         let closed = netting.closed.as_ref();
         let is_known = closed.is_none_or(|closed| {
@@ -323,10 +323,10 @@ impl State {
                 && self.is_past(closed.closed_at_ns)
         });
         if !is_known {
-            return Some("the positions of a closed window are not those of its pairs");
+            return Some("closed window's net positions do not match its debts");
         }
         if !self.are_last_windows(netting) {
-            return Some("the settled windows are not the last ones");
+            return Some("settled windows are inconsistent or are not the most recent ones");
         }
         let mut settlements = BTreeSet::new();
         let is_fitting = netting.members.iter().all(|(&slot, member)| {
@@ -341,7 +341,7 @@ impl State {
                 && account.credit_limit >= member.maximum
                 && settlements.insert(member.settlement)
         });
-        (!is_fitting).then_some("a member does not fit its accounts")
+        (!is_fitting).then_some("netting member is inconsistent with its accounts")
     }
 
     fn are_last_windows(&self, netting: &Netting) -> bool {

@@ -112,7 +112,8 @@ impl State {
         let mut rows = self.nodes.values();
         let somebody_votes = rows.clone().any(|row| row.role == NodeRole::Voter);
         if !rows.all(is_right) || somebody_votes == self.nodes.is_empty() {
-            problems.push("a node is wrong".to_owned());
+            problems
+                .push("a node's role or keys are inconsistent, or there is no voter".to_owned());
         }
     }
 }

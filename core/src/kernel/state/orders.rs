@@ -119,7 +119,10 @@ impl State {
             !signers.is_empty() && are_operators && are_different
         };
         if !self.awaited.values().all(is_right) {
-            problems.push("an order is wrong".to_owned());
+            problems.push(
+                "pending proposal has no signers, or has duplicate or non-operator signers"
+                    .to_owned(),
+            );
         }
     }
 }

@@ -47,7 +47,7 @@ impl State {
             || twin.accounts_of_owners.sorted() != self.accounts_of_owners.sorted()
             || twin.accounts_of_units.sorted() != self.accounts_of_units.sorted()
         {
-            problems.push("a list of rows is not what the rows say".to_owned());
+            problems.push("party or account index does not match the rows".to_owned());
         }
     }
 }

@@ -27,7 +27,7 @@ impl State {
         self.journal
             .note(|| Undo::QuoteAgreed(slot, before.0, before.1));
         quote.key = key;
-        quote.agreed = sum(quote.agreed, amount, "what a quote agrees leaves u128");
+        quote.agreed = sum(quote.agreed, amount, "quote usage overflows u128");
     }
 
     /// Inserts a quote and updates its indexes, without an undo entry.
@@ -55,11 +55,11 @@ impl State {
     pub fn verify_quotes(&self, problems: &mut Vec<String>) {
         let is_within = |row: &Quote| row.agreed > 0 && row.agreed <= row.cap;
         if !self.quotes.rows().all(is_within) {
-            problems.push("more was agreed under a quote than its cap".to_owned());
+            problems.push("quote usage is zero or exceeds its cap".to_owned());
         }
         let ends = self.quotes.rows().map(|row| row.not_after_ns);
         if !self.quote_ends.is_of(ends) {
-            problems.push("the order of quotes is wrong".to_owned());
+            problems.push("quote schedule is inconsistent".to_owned());
         }
     }
 
@@ -99,11 +99,11 @@ impl State {
     pub fn verify_exchanges(&self, problems: &mut Vec<String>) {
         let is_within = |row: &Exchange| row.given > 0 && row.given <= row.cap;
         if !self.exchanges.rows().all(is_within) {
-            problems.push("more was given under an exchange quote than its cap".to_owned());
+            problems.push("exchange quote usage is zero or exceeds its cap".to_owned());
         }
         let ends = self.exchanges.rows().map(|row| row.not_after_ns);
         if !self.exchange_ends.is_of(ends) {
-            problems.push("the order of exchange quotes is wrong".to_owned());
+            problems.push("exchange quote schedule is inconsistent".to_owned());
         }
     }
 }

@@ -65,7 +65,7 @@ impl State {
             };
             *budget -= 1;
             let Some(row) = self.set_recovery(principal, None) else {
-                broken("a recovery is due that is not pending")
+                broken("scheduled key recovery not found")
             };
             for slot in self.principals.get(principal).keys.clone() {
                 let key = self.keys.get(slot);
@@ -102,7 +102,8 @@ impl State {
         let moments = all.rows.values().map(|row| row.due_ns);
         let are_ordered = all.due.is_of(moments);
         if !are_right || !are_ordered || all.by_key.len() != all.rows.len() {
-            problems.push("a recovery is wrong".to_owned());
+            problems
+                .push("a pending key recovery is inconsistent with its keys or indexes".to_owned());
         }
     }
 }

@@ -91,7 +91,7 @@ impl State {
     fn take_back_reference(&mut self) {
         match self.references.pop_back() {
             Some(row) => self.principals.get_mut(row.principal).reference_count -= 1,
-            None => broken("no reference to take back"),
+            None => broken("no reference to roll back"),
         }
     }
 
@@ -103,7 +103,7 @@ impl State {
     fn take_back_key(&mut self, slot: Slot) {
         let principal = self.keys.get(slot).principal;
         if self.principals.get_mut(principal).keys.pop() != Some(slot) {
-            broken("the newest key of a principal is not the one to take back");
+            broken("key to roll back is not its principal's newest key");
         }
         self.keys.remove(slot);
     }
@@ -172,7 +172,7 @@ impl State {
             self.expiries.remove(now.expires_at_ns, now.id);
         } else {
             if self.ended.pop_back() != Some(slot) {
-                broken("the hold that ended last is not the one to take back");
+                broken("hold to roll back is not the one that ended last");
             }
             self.payer_principal(old.payer).pin_count += 1;
         }

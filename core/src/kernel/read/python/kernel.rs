@@ -25,7 +25,7 @@ create_exception!(tallystick_core, KernelBroken, PyRuntimeError);
 
 impl From<Broken> for PyErr {
     fn from(_: Broken) -> Self {
-        KernelBroken::new_err("the kernel panicked before; end the process")
+        KernelBroken::new_err("the kernel panicked earlier; the process must exit")
     }
 }
 
@@ -36,7 +36,7 @@ fn parse_genesis(bytes: &[u8]) -> PyResult<Genesis> {
 pub(super) fn array<const N: usize>(bytes: &[u8], what: &str) -> PyResult<[u8; N]> {
     bytes
         .try_into()
-        .map_err(|_| PyValueError::new_err(format!("{what} has {N} bytes")))
+        .map_err(|_| PyValueError::new_err(format!("{what} must be {N} bytes")))
 }
 
 fn optional_id(bytes: Option<&[u8]>) -> PyResult<Option<Id16>> {
@@ -50,10 +50,12 @@ const ROWS_AT_A_TIME: usize = 1024;
 fn check_keys(table: u16, keys: &[u8]) -> PyResult<usize> {
     let size = KEY_BYTES.get(usize::from(table)).copied().unwrap_or(0);
     if size == 0 {
-        return Err(PyValueError::new_err(format!("table {table} has no keys")));
+        return Err(PyValueError::new_err(format!(
+            "table {table} does not support lookup by key"
+        )));
     }
     if keys.len() % size != 0 {
-        let why = format!("keys of table {table} are {size} bytes each");
+        let why = format!("keys of table {table} must be {size} bytes each");
         return Err(PyValueError::new_err(why));
     }
     Ok(size)
@@ -226,7 +228,7 @@ impl PyKernel {
     }
 
     #[pyo3(signature = (table, of, id, after, limit, reader = None, *, in_part = false))]
-    #[expect(clippy::too_many_arguments, reason = "as Python passes them")]
+    #[expect(clippy::too_many_arguments, reason = "mirrors the Python signature")]
     fn page<'py>(
         &self,
         py: Python<'py>,
@@ -243,7 +245,8 @@ impl PyKernel {
         let list = List { table, of, id };
         let read = |kernel: &Kernel| kernel.page(&list, &after, limit, sight);
         let page = py.detach(|| self.cell.read(read))?;
-        let page = page.ok_or_else(|| PyValueError::new_err("no such list, or no key of it"))?;
+        let page =
+            page.ok_or_else(|| PyValueError::new_err("unsupported list, or invalid `after` key"))?;
         Ok((PyBytes::new(py, &page.rows), PyBytes::new(py, &page.next)))
     }
 

@@ -39,7 +39,7 @@ impl PySnapshot {
             let kernel = self.kernel.lock().take()?;
             Some(use_up(&kernel))
         })
-        .ok_or_else(|| PyValueError::new_err("the snapshot was used"))
+        .ok_or_else(|| PyValueError::new_err("the snapshot was already consumed"))
     }
 }
 
