@@ -33,7 +33,7 @@ def code_of(path, text):
     if not path.endswith(".rs"):
         return ast.dump(_WithoutText().visit(ast.parse(text)))
     code = _RUST_TEXT.sub(_blank, text)
-    return re.sub(r",(?=[)\]}])", "", "".join(code.split()))
+    return re.sub(r"[\s,{}]", "", code)  # rustfmt adds commas and braces when it wraps a line
 
 
 def _blank(found):
