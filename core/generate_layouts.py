@@ -88,7 +88,7 @@ def _numbers() -> str:
         for kind in records.Kind
     )
     tables = ((row.TABLE, _summary(row)) for row in state_rows.ROW_TYPES.values())
-    return f"""//! Numbers that stand in records and rows. {_BY}
+    return f"""//! Numeric codes used in records and rows. {_BY}
 
 {_constants("kind", "The kinds of records.", kinds, "#06x")}
 {_constants("table", "The tables of the state.", tables)}

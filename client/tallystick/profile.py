@@ -9,7 +9,6 @@ of:
    `TALLYSTICK_ENDPOINTS` is set.
 
 Example:
-
     endpoints = ["127.0.0.1:7401", "127.0.0.1:7402", "127.0.0.1:7403"]
     ca = "ca.pem"                  # CAs that sign the nodes' certificates
     genesis = "genesis.bin"        # or: ledger_id = "64 hexadecimal digits"

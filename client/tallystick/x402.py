@@ -80,17 +80,17 @@ class Requirements(Protocol):
     """The fields of an x402 `PaymentRequirements` object that this scheme reads."""
 
     @property
-    def network(self) -> str: ...  # noqa: D102 - see the table above
+    def network(self) -> str: ...
     @property
-    def asset(self) -> str: ...  # noqa: D102
+    def asset(self) -> str: ...
     @property
-    def amount(self) -> str: ...  # noqa: D102
+    def amount(self) -> str: ...
     @property
-    def pay_to(self) -> str: ...  # noqa: D102
+    def pay_to(self) -> str: ...
     @property
-    def max_timeout_seconds(self) -> int: ...  # noqa: D102
+    def max_timeout_seconds(self) -> int: ...
     @property
-    def extra(self) -> dict[str, Any]: ...  # noqa: D102
+    def extra(self) -> dict[str, Any]: ...
 
 
 @dataclass(frozen=True, slots=True)

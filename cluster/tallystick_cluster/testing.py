@@ -1,7 +1,6 @@
 """A pytest fixture that provides a running ledger and gateway.
 
 Example:
-
     def test_request_is_billed(tallystick_ledger):
         client = OpenAI(base_url=tallystick_ledger.base_url, api_key=tallystick_ledger.api_key)
         ...

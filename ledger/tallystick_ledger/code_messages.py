@@ -34,8 +34,10 @@ TEXTS: Final[dict[str, tuple[str, str]]] = {
     ),
     "BAD_ID_TIME": (
         "The envelope's expiry is before the timestamp in its id, or too long after it.",
-        "Generate a new envelope id, and set an expiry within the ledger's maximum envelope "
-        "lifetime.",
+        (
+            "Generate a new envelope id, and set an expiry within the ledger's maximum envelope "
+            "lifetime."
+        ),
     ),
     "ID_IN_FUTURE": (
         "The timestamp in the envelope id is more than 5 s ahead of the ledger's clock.",
@@ -113,8 +115,10 @@ TEXTS: Final[dict[str, tuple[str, str]]] = {
     ),
     "RECOVERY_PENDING": (
         "A key recovery is already pending for this principal.",
-        "Wait for it to take effect, or cancel it with VETO, which also revokes the key that "
-        "started it.",
+        (
+            "Wait for it to take effect, or cancel it with VETO, which also revokes the key that "
+            "started it."
+        ),
     ),
     "NOT_SPONSOR": (
         "Only the grant's sponsor can perform this operation.",
@@ -134,8 +138,10 @@ TEXTS: Final[dict[str, tuple[str, str]]] = {
         "Check the unit id and the signing key.",
     ),
     "HOLD_NOT_FOUND": (
-        "The hold was not found for this signer. Closed holds are deleted after a retention "
-        "period.",
+        (
+            "The hold was not found for this signer. Closed holds are deleted after a retention "
+            "period."
+        ),
         "Check the hold id and the signing key.",
     ),
     "PRINCIPAL_NOT_FOUND": (
@@ -174,14 +180,18 @@ TEXTS: Final[dict[str, tuple[str, str]]] = {
         "Check the mandate id and the signing key.",
     ),
     "QUOTE_NOT_FOUND": (
-        "The quote was not found for this payer. It was never redeemed, or expired and was "
-        "deleted.",
+        (
+            "The quote was not found for this payer. It was never redeemed, or expired and was "
+            "deleted."
+        ),
         "Include the full signed quote on first use, and check that it was issued to this payer.",
     ),
     "QUOTE_EXPIRED": ("The quote has expired.", "Request a new quote from the provider."),
     "BAD_QUOTE": (
-        "The quote is not signed by a valid OWNER or PRICE key of its issuer (SPEND for "
-        "exchanges).",
+        (
+            "The quote is not signed by a valid OWNER or PRICE key of its issuer (SPEND for "
+            "exchanges)."
+        ),
         "Request a new quote, and verify its signature when you receive it.",
     ),
     "QUOTE_EXCEEDED": (
@@ -220,8 +230,10 @@ TEXTS: Final[dict[str, tuple[str, str]]] = {
     ),
     "KEY_STATE": (
         "The key was already revoked or rotated, or the channel's key has expired.",
-        "To revoke, no action is needed. To rotate, use the newest key. For a channel, use a "
-        "valid key.",
+        (
+            "To revoke, no action is needed. To rotate, use the newest key. For a channel, use a "
+            "valid key."
+        ),
     ),
     "GRANT_ACCOUNT": (
         "The account belongs to a grant and can only pay through the grantee's holds.",
@@ -294,19 +306,27 @@ TEXTS: Final[dict[str, tuple[str, str]]] = {
         "Wait until the card takes effect, or use the card that superseded it.",
     ),
     "HOLD_MODE": (
-        "The usage or destination does not match the hold's type, or a cross-ledger hold was "
-        "extended.",
-        "Send usage only for priced holds. For a cross-ledger hold, repeat its destination; do "
-        "not extend it.",
+        (
+            "The usage or destination does not match the hold's type, or a cross-ledger hold was "
+            "extended."
+        ),
+        (
+            "Send usage only for priced holds. For a cross-ledger hold, repeat its destination; do "
+            "not extend it."
+        ),
     ),
     "PRICE_NOT_AGREED": (
-        "The hold does not permit this tier or region, or the mandate does not permit this rate "
-        "card.",
+        (
+            "The hold does not permit this tier or region, or the mandate does not permit this rate "
+            "card."
+        ),
         "Charge only on the terms that the payer agreed to, or ask for a new hold or mandate.",
     ),
     "LIMIT_EXCEEDED": (
-        "A spending limit on a key, account, principal or payee was exceeded; `detail` "
-        "identifies it.",
+        (
+            "A spending limit on a key, account, principal or payee was exceeded; `detail` "
+            "identifies it."
+        ),
         "Wait for the limit to reset, or raise it with an OWNER key.",
     ),
     "CAP_EXCEEDED": (
@@ -319,8 +339,10 @@ TEXTS: Final[dict[str, tuple[str, str]]] = {
     ),
     "PRICE_MISMATCH": (
         "The record's amount does not match the amount computed from the rate card or quote.",
-        "Recompute the amount with the prices at the time of the hold or METER. Exchanges round "
-        "down.",
+        (
+            "Recompute the amount with the prices at the time of the hold or METER. Exchanges round "
+            "down."
+        ),
     ),
     "ZONE_HORIZON": (
         "The time zone table for the spending limit ends before the limit's current window does.",
@@ -388,8 +410,10 @@ TEXTS: Final[dict[str, tuple[str, str]]] = {
         "Return the money with a TRANSFER instead.",
     ),
     "DISPUTE_NOT_FOUND": (
-        "No dispute over this payment was found for this signer. Closed disputes are eventually "
-        "deleted.",
+        (
+            "No dispute over this payment was found for this signer. Closed disputes are eventually "
+            "deleted."
+        ),
         "Check the payment's sequence number and the signing key.",
     ),
     "DISPUTE_OPEN": (
@@ -441,8 +465,10 @@ TEXTS: Final[dict[str, tuple[str, str]]] = {
         "Check both principal ids and the signing key.",
     ),
     "UNIT_DEFERRED": (
-        "A deferred unit only tracks debts. It cannot be issued, burned, lent, exchanged or used "
-        "to settle.",
+        (
+            "A deferred unit only tracks debts. It cannot be issued, burned, lent, exchanged or used "
+            "to settle."
+        ),
         "Use a unit that is not deferred. To take part in netting, send JOIN.",
     ),
     "UNIT_NOT_DEFERRED": (
@@ -474,8 +500,10 @@ TEXTS: Final[dict[str, tuple[str, str]]] = {
         "Use a separate settlement account for each member.",
     ),
     "NOT_ADMITTED": (
-        "The debt limit exceeds the amount that the deferred unit's issuer approved for the "
-        "account.",
+        (
+            "The debt limit exceeds the amount that the deferred unit's issuer approved for the "
+            "account."
+        ),
         "Ask the unit's issuer to admit the account with a high enough limit.",
     ),
     "NETTING_FULL": (

@@ -1,7 +1,6 @@
 """The `tallystick bench` command.
 
 Examples:
-
     tallystick bench --nodes 3 --profile bulk --seconds 20 --json
     tallystick bench --profile unary --rate 1000 --phases
     tallystick bench --profile packed --sweep --out my-results

@@ -1,7 +1,6 @@
 """Manages a benchmark's cluster, its test data and its measurements.
 
 Example:
-
     with Session.open(directory, nodes=3, profile=Profile.BULK, screen=screen) as session:
         step = session.step(seconds=20)
         session.stop()

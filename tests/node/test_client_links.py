@@ -1,8 +1,8 @@
 """The SDK's direct TLS connections: optional, used alongside gRPC, and with the same limits."""
 
 import asyncio
-import gc
 import errno
+import gc
 import math
 import ssl
 import time

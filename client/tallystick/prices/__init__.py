@@ -1,7 +1,6 @@
 """Price catalogs, usage parsing and exact charge calculation.
 
 Example:
-
     catalog = bundled_book(Bundled.GENAI)       # or open_book(path)
     reading = read_usage(response)              # OpenAI, Anthropic, Gemini, Bedrock, OpenTelemetry
     charge = catalog.price("openai", reading.model, reading.usage, at_ns)

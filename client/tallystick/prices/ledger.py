@@ -1,7 +1,6 @@
 """Converts a catalog's rate card to the PRICE records that the ledger stores.
 
 Example:
-
     terms = ledger_card(card, names, exponent=9, models=["gpt-x"])
     await client.cards.publish(unit, terms.lines, length_meters=terms.length_meters)
     terms.price(usage, served, names)     # as the ledger will price it

@@ -93,7 +93,7 @@ class Confirmer:
         clock_ns: Callable[[], int],
         attempt_timeout_s: float,
     ) -> None:
-        """Sends nothing yet.
+        """Creates the confirmer without sending a request.
 
         Args:
             pool: The nodes.

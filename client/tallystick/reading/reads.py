@@ -144,7 +144,7 @@ class Reader:
         surroundings: Environment,
         attempt_timeout_s: float,
     ) -> None:
-        """Opens nothing yet.
+        """Creates the reader. Connections open on the first read.
 
         Args:
             pool: The nodes to ask.

@@ -41,7 +41,7 @@ class Listing(Resource, Generic[_Item]):
         call = FunctionType(base.__code__, base.__globals__, base.__name__)
         call.__module__, call.__qualname__ = cls.__module__, f"{cls.__qualname__}.__call__"
         call.__kwdefaults__, call.__defaults__ = base.__kwdefaults__, base.__defaults__
-        call.__doc__ = (base.__doc__ or "").replace("what concerns a principal", lists, 1)
+        call.__doc__ = (base.__doc__ or "").replace("the objects of a principal", lists, 1)
         call.__annotations__ = base.__annotations__ | {"return": GenericAlias(list, read[0])}
         setattr(cls, "__call__", call)  # noqa: B010 - type checkers know the inherited one
 
@@ -54,7 +54,7 @@ class Listing(Resource, Generic[_Item]):
         signer: Signer | SigningKey | None = None,
         deadline_s: float | None = None,
     ) -> list[_Item]:
-        """Lists what concerns a principal.
+        """Lists the objects of a principal.
 
         Args:
             principal: Defaults to the signer's principal. Only AUDIT keys can list another's.

@@ -32,7 +32,7 @@ class Delivery(ABC, Generic[Outcome]):
     """Sends envelopes to the leader, retrying until each has an outcome or times out."""
 
     def __init__(self, pool: NodePool, surroundings: Environment, attempt_timeout_s: float) -> None:
-        """Starts nothing yet.
+        """Creates the sender without starting a task.
 
         Args:
             pool: The nodes to ask.

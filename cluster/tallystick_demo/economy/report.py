@@ -29,10 +29,14 @@ def introduce(screen: Screen, plan: Plan, seconds: int) -> None:
         f"         {len(mooncake):,} from Mooncake's, with {share} % of prompt tokens cached;",
         "         prices, price changes and off-peak hours (genai-prices and LiteLLM);",
         f"         the skew between {len(plan.consumers)} consumers (measured clients, ServeGen)",
-        f"made up  a gateway, {companies} companies with three agents each, {solos} one-person "
-        "companies;",
-        "         request routing; each one-hour trace is stretched to a day that runs in "
-        f"{seconds} s",
+        (
+            f"made up  a gateway, {companies} companies with three agents each, {solos} one-person "
+            "companies;"
+        ),
+        (
+            "         request routing; each one-hour trace is stretched to a day that runs in "
+            f"{seconds} s"
+        ),
         f"         {vouchers:,} requests use vouchers, {metered:,} are metered, the rest use holds",
     ):
         screen.line(line)

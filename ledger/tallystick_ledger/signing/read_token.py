@@ -89,12 +89,12 @@ class ReadToken:
         ahead_ns = self.expires_at_ns - now_ns
         if ahead_ns <= 0:
             raise TokenError(
-                f"the token expired {-ahead_ns // 1000000} ms ago by this node's clock"
+                f"the token expired {-ahead_ns // 1_000_000} ms ago by this node's clock"
             )
         if ahead_ns > limits.MAX_READ_TOKEN_LIFETIME_NS + limits.READ_TOKEN_SKEW_NS:
             raise TokenError(
-                f"the token expires in {ahead_ns // 1000000} ms by this node's clock, but the "
-                f"maximum lifetime is {limits.MAX_READ_TOKEN_LIFETIME_NS // 1000000000} s"
+                f"the token expires in {ahead_ns // 1_000_000} ms by this node's clock, but the "
+                f"maximum lifetime is {limits.MAX_READ_TOKEN_LIFETIME_NS // 1_000_000_000} s"
             )
 
 

@@ -143,12 +143,13 @@ class Authenticator:
             parsed = ReadToken.parse(token if isinstance(token, bytes) else b"")
             parsed.check_time(self.clock_ns())
         except TokenError as error:
-            raise UnauthenticatedError(f"invalid read token: {error}") from error
+            # Released SDKs look for "token is not good" to tell this from a revoked key.
+            raise UnauthenticatedError(f"the read token is not good: {error}") from error
         signed = signed_bytes(self.ledger_id, parsed.key, method, request, parsed.expires_at_ns)
         if not signature_holds(parsed.key, signed, parsed.signature):
             raise UnauthenticatedError(
-                "invalid read token: the signature does not match its key, this method, these "
-                "request bytes and this ledger"
+                "the read token is not good: the signature does not match its key, this method, "
+                "these request bytes and this ledger"
             )
         return parsed.key
 

@@ -1,7 +1,6 @@
 """Converts provider API responses to usage counts by meter.
 
 Example:
-
     reading = read_usage(body)              # the JSON response, including its usage object
     reading.usage, reading.model, reading.tier
 
