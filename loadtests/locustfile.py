@@ -43,7 +43,7 @@ from tallystick_loadtests.swarm.directory import (  # noqa: E402
     LoadDirectory,
     Told,
 )
-from tallystick_loadtests.swarm.local_cluster import OwnCluster  # noqa: E402
+from tallystick_loadtests.swarm.local_cluster import TemporaryCluster  # noqa: E402
 from tallystick_loadtests.swarm.pool import Pool, bulk_pool, single_pool  # noqa: E402
 
 BULKS_PER_USER_PER_S = 1.0
@@ -63,8 +63,8 @@ class Load:
 
     def start(self, singles: int, bulks: int) -> None:
         """Pre-signs the given numbers of single and bulk envelopes and starts the clocks."""
-        self.singles.fill(singles, _give_way)
-        self.bulks.fill(bulks, _give_way)
+        self.singles.fill(singles, _yield_to_gevent)
+        self.bulks.fill(bulks, _yield_to_gevent)
         self._started_s, self._cpu_s = time.perf_counter(), time.process_time()
 
     def submit(self, message: bytes) -> int:
@@ -88,7 +88,7 @@ class Load:
         self.directory.tell(told, self.acknowledged)
 
 
-def _give_way() -> None:
+def _yield_to_gevent() -> None:
     gevent.sleep(0.001)  # sleep(0) would starve timers, including the worker's heartbeats
 
 
@@ -222,7 +222,7 @@ def find_load(environment: Any, **_: object) -> None:  # noqa: ANN401 - locust's
         if os.environ.get(DIRECTORY_VARIABLE) or options.worker:
             environment.load_directory = LoadDirectory.from_environment()
         else:
-            own = OwnCluster.start()
+            own = TemporaryCluster.start()
             environment.load_directory = own.load
             environment.events.quit.add_listener(partial(leave, own))
     except BenchError as error:
@@ -230,7 +230,7 @@ def find_load(environment: Any, **_: object) -> None:  # noqa: ANN401 - locust's
         sys.exit(1)
 
 
-def leave(own: OwnCluster, **_: object) -> None:
+def leave(own: TemporaryCluster, **_: object) -> None:
     """Verifies and stops the local cluster, exiting with an error if the check fails."""
     if code := own.finish():
         sys.exit(code)

@@ -100,7 +100,7 @@ class Profile(BaseSettings):
         return digits_of(value).lower() if isinstance(value, str) else value
 
     @model_validator(mode="after")
-    def _be_explicit(self) -> "Profile":
+    def _check_required_settings(self) -> "Profile":
         if (self.ca is None) != self.insecure:
             raise ValueError("set exactly one of ca and insecure = true")
         if self.genesis is None and self.ledger_id is None:

@@ -35,7 +35,7 @@ MARKS_AT_ONCE: Final = 10_000
 
 # A ledger that takes longer counts as unreachable, and the round is retried.
 LEDGER_DEADLINE_S: Final = 10.0
-AWAY_RETRY_S: Final = 0.5
+UNREACHABLE_RETRY_S: Final = 0.5
 # Every rejected record stays in the log, so a blocked payment is retried with backoff.
 RETRY_FIRST_S: Final = 1.0
 RETRY_MAX_S: Final = 60.0

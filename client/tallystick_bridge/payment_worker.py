@@ -49,7 +49,7 @@ from tallystick_bridge.routes import Route, stopped
 
 # Rejections that may be due to the payee. If the relayer's account is the cause, the mark fails
 # too.
-OF_THE_PAYEE: Final = {
+PAYEE_RETURN_REASONS: Final = {
     Code.CREDIT_NOT_FOUND: ReturnReason.PAYEE_UNKNOWN,
     Code.UNIT_MISMATCH: ReturnReason.PAYEE_UNIT,
     Code.ACCOUNT_CLOSED: ReturnReason.PAYEE_REFUSES,
@@ -221,11 +221,11 @@ class PaymentWorker:
             payments = [each for each in payments if not each.cause and each.done is None]
         paying = self._within_risk([each for each in payments if each.reason is None])
         for each, code in await self._transfer(paying, decided_ns):
-            each.reason = OF_THE_PAYEE.get(code)
+            each.reason = PAYEE_RETURN_REASONS.get(code)
             if each.reason is None:
                 self._wait(each, f"{self._route.target} cannot pay: {code.name}")
         going_back = [each for each in payments if each.reason and each.done is None]
-        for each, code in await self._transfer(await self._affordable(going_back), decided_ns):
+        for each, code in await self._transfer(await self._within_mark_budget(going_back), decided_ns):
             self._wait(each, f"{self._route.target} cannot send the mark: {code.name}")
 
     def _within_risk(self, payments: list[_Payment]) -> list[_Payment]:
@@ -240,7 +240,7 @@ class PaymentWorker:
                 self._wait(each, "paid but uncaptured holds have reached max_in_flight")
         return fitting
 
-    async def _affordable(self, payments: list[_Payment]) -> list[_Payment]:
+    async def _within_mark_budget(self, payments: list[_Payment]) -> list[_Payment]:
         """Returns the payments that may be marked within the rate limit on marks.
 
         The others are left to expire, unless they were already paid.
@@ -300,7 +300,7 @@ class PaymentWorker:
             each.done = found.done.get(each.hold)
             each.read_until_ns = max(each.read_until_ns, until_ns)
             if each.done is not None and each.hold in found.refused:
-                each.reason = OF_THE_PAYEE.get(found.refused[each.hold], each.reason)
+                each.reason = PAYEE_RETURN_REASONS.get(found.refused[each.hold], each.reason)
 
     async def _end(self, payments: list[_Payment]) -> None:
         """Captures the holds that were paid, and releases those that were marked."""

@@ -155,7 +155,7 @@ class Refunds:
                     if not queue.refunds:
                         del waiting[cited]
                 if not due:
-                    await (asyncio.sleep(limits.AWAY_RETRY_S) if waiting else news.wait())
+                    await (asyncio.sleep(limits.UNREACHABLE_RETRY_S) if waiting else news.wait())
 
     async def _take_turn(self, queue: _Queue, metrics: RouteMetrics) -> None:
         async with retrying():

@@ -33,7 +33,7 @@ from tallystick_bridge.settings import Settings
 
 _DESTINATIONS_SINCE: Final = 3  # the first rules version with destinations
 _PERCENT_DIGITS: Final = 4  # a percentage with four decimals is parts per million
-_UNDER_WAY_TIMES_MOST: Final = 10
+_DEFAULT_IN_FLIGHT_FACTOR: Final = 10
 _STOPS: Final = {
     AccountFlags.SUSPENDED: "suspended",
     AccountFlags.FROZEN: "frozen",
@@ -125,7 +125,7 @@ class Route:
                 return default if (text := getattr(own, field)) is None else how(text)
 
         most = read("max_amount", target.steps)
-        self.max_in_flight = read("max_in_flight", target.steps, _UNDER_WAY_TIMES_MOST * most)
+        self.max_in_flight = read("max_in_flight", target.steps, _DEFAULT_IN_FLIGHT_FACTOR * most)
         with _line(settings, f"routes.{name}.rate"):
             pays, gets = _rate(own.rate, source, target)
         with _line(settings, f"routes.{name}"):

@@ -28,7 +28,7 @@ class NotReadyError(ClusterError):
     """The cluster did not reach the expected state before the timeout."""
 
 
-class CalledOffError(ClusterError):
+class AdditionCancelledError(ClusterError):
     """Adding a node was cancelled before the node became a voter."""
 
 

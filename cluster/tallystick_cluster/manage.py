@@ -273,7 +273,7 @@ def wait_ready(layout: ClusterLayout, timeout_s: float = 30.0, *, nodes: int | N
     wanted = len(layout.nodes) if nodes is None else nodes
     deadline_s = time.monotonic() + timeout_s
     while time.monotonic() < deadline_s:
-        statuses = _who_know_a_leader(layout, _running(layout, wanted), wanted)
+        statuses = _statuses_with_leader(layout, _running(layout, wanted), wanted)
         leaders = {status.leader.raft_id for status in statuses}
         is_led = any(status.role == "leader" for status in statuses)
         if len(statuses) >= wanted and len(leaders) == 1 and is_led:
@@ -342,7 +342,7 @@ def _running(layout: ClusterLayout, wanted: int) -> list[NodeAddress]:
     return running
 
 
-def _who_know_a_leader(
+def _statuses_with_leader(
     layout: ClusterLayout, nodes: Sequence[NodeAddress], wanted: int
 ) -> list[ledger_pb2.GetStatusResponse]:
     """Returns the status of each node that knows of a leader.

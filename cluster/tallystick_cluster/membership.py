@@ -22,7 +22,7 @@ from tallystick.texts.text_files import locked, write_text
 from tallystick_cluster import pki
 from tallystick_cluster.agreed_membership import who_runs
 from tallystick_cluster.errors import (
-    CalledOffError,
+    AdditionCancelledError,
     ClusterError,
     NodeFailedError,
     NotReadyError,
@@ -77,7 +77,7 @@ def add_node(layout: ClusterLayout, on_copied: OnCopied = lambda _, __: None) ->
     nodes must be running.
 
     Raises:
-        CalledOffError: The addition was cancelled, and the membership is unchanged.
+        AdditionCancelledError: The addition was cancelled, and the membership is unchanged.
         ClusterError: The ledger did not admit the node, or its process exited.
         NodeError, OSError: The node's directory cannot be created.
         TallystickError: The ledger rejected the change.
@@ -146,10 +146,10 @@ def _join(layout: ClusterLayout, on_copied: OnCopied) -> ClusterLayout:
     larger, address = _prepare(layout, _next_id(layout, membership))
     try:
         _bring_in(layout, larger, address, membership, on_copied)
-    except (KeyboardInterrupt, CalledOffError):
+    except (KeyboardInterrupt, AdditionCancelledError):
         _call_off(larger, address.raft_id)
         why = f"adding node {address.raft_id} was cancelled; the other nodes are unchanged"
-        raise CalledOffError(why) from None
+        raise AdditionCancelledError(why) from None
     return larger
 
 
@@ -181,7 +181,7 @@ def _bring_in(
         start_node(larger, raft_id)
     while raft_id not in (membership := _membership(layout, now := _newest(layout))).voters:
         if raft_id in membership.gone:
-            raise CalledOffError(f"the operators have removed node {raft_id}")
+            raise AdditionCancelledError(f"the operators have removed node {raft_id}")
         if process_of(larger, raft_id) is None:
             raise NodeFailedError(f"node {raft_id} exited: {log_tail(larger, raft_id)}")
         own = ask_status(larger, address.client)

@@ -161,7 +161,7 @@ def issue_node_certificate(
     )
 
 
-def ask_for_certificate(raft_id: int, *, authorities: bytes, now_ns: int) -> NodeCredentials:
+def create_certificate_request(raft_id: int, *, authorities: bytes, now_ns: int) -> NodeCredentials:
     """Creates a node's TLS key and a self-signed certificate, as a signing request.
 
     Use this when the CA is on another machine, where `grant_certificate` issues the trusted
@@ -185,7 +185,7 @@ def grant_certificate(
 ) -> bytes:
     """Issues a CA-signed certificate for the key in a self-signed certificate.
 
-    `certificate_pem` comes from `ask_for_certificate`, and only its key is used. `names` lists the
+    `certificate_pem` comes from `create_certificate_request`, and only its key is used. `names` lists the
     node's host names and IP addresses. Returns PEM.
 
     Raises:

@@ -15,7 +15,7 @@ from tallystick_node.config import CONFIG_FILE
 _ADDRESSES: Final = ("client", "peer", "metrics")
 
 
-def leave_taken_ports(layout: ClusterLayout) -> dict[str, str]:
+def reassign_taken_ports(layout: ClusterLayout) -> dict[str, str]:
     """Replaces occupied ports in a stopped cluster, and maps old addresses to new.
 
     Does nothing while any node is running, because that node would not see the change.

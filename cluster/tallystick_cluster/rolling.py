@@ -49,17 +49,17 @@ def _restart_nodes(layout: ClusterLayout, timeout_s: float) -> list[int]:
             )
     restarted: list[int] = []
     while waiting:
-        leader = _wait_whole(layout, timeout_s, restarted)
+        leader = _wait_healthy(layout, timeout_s, restarted)
         raft_id = next((each for each in waiting if each != leader), leader)
         waiting.remove(raft_id)
         stop_nodes(layout, [raft_id])
         start_node(layout, raft_id)
         restarted.append(raft_id)
-    _wait_whole(layout, timeout_s, restarted)
+    _wait_healthy(layout, timeout_s, restarted)
     return restarted
 
 
-def _wait_whole(layout: ClusterLayout, timeout_s: float, restarted: Sequence[int]) -> int:
+def _wait_healthy(layout: ClusterLayout, timeout_s: float, restarted: Sequence[int]) -> int:
     """Waits until all nodes are connected and caught up, and returns the leader's ID."""
     deadline_s, committed = time.monotonic() + timeout_s, None
     rest = _rest(layout, restarted)

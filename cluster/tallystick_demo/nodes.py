@@ -30,7 +30,7 @@ from tallystick_demo.proofs import ReportedState
 
 READY_TIMEOUT_S: Final = 60.0
 # Wait in short intervals so that Ctrl-C takes effect promptly.
-READY_PIECE_S: Final = 1.0
+READY_POLL_S: Final = 1.0
 AGREE_TIMEOUT_S: Final = 60.0
 POLL_S: Final = 0.1
 
@@ -49,7 +49,7 @@ async def led(layout: ClusterLayout, screen: Screen) -> AsyncIterator[AsyncClien
         deadline_s = time.monotonic() + READY_TIMEOUT_S
         while True:
             try:
-                await asyncio.to_thread(wait_ready, layout, READY_PIECE_S)
+                await asyncio.to_thread(wait_ready, layout, READY_POLL_S)
             except NotReadyError:
                 if time.monotonic() > deadline_s:
                     raise

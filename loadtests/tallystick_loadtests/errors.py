@@ -3,11 +3,11 @@
 BenchError
 ├── UnsuitableDiskError    the directory is in memory, where fsync has no effect
 ├── SetupFailedError       the accounts could not be created and funded
-├── NodeSilentError        a node is unreachable
+├── NodeUnresponsiveError        a node is unreachable
 ├── NotCaughtUpError       a node did not catch up, so losses cannot be counted
 ├── InvalidRunError        the results are invalid, such as after too many rejections
 ├── PeerMissingError       a baseline system is not installed or cannot run here
-├── PeerUnableError        a baseline system does not support the profile
+├── UnsupportedProfileError        a baseline system does not support the profile
 ├── PeerFailedError        a baseline's program failed; includes the end of its output
 └── LoadNotPreparedError   Locust found no prepared load directory
 """
@@ -25,7 +25,7 @@ class SetupFailedError(BenchError):
     """The cluster or its test data could not be set up."""
 
 
-class NodeSilentError(BenchError):
+class NodeUnresponsiveError(BenchError):
     """A node did not respond to a status request."""
 
 
@@ -41,7 +41,7 @@ class PeerMissingError(BenchError):
     """A baseline system is not installed, or cannot run as any available user."""
 
 
-class PeerUnableError(BenchError):
+class UnsupportedProfileError(BenchError):
     """A baseline system does not support the requested profile."""
 
 

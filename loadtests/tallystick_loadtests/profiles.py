@@ -63,7 +63,7 @@ class Shape:
     records_per_request: int = 0
 
     @property
-    def may_be_open(self) -> bool:
+    def supports_open_loop(self) -> bool:
         """Whether the profile can run at a fixed rate (open loop)."""
         return self.open_window > 0
 

@@ -77,7 +77,7 @@ class Signers:
         if profile is Profile.VOUCHERS:
             seeds = list(range(first, first + jobs))
         messages: list[bytes] = []
-        with _signals_held_back():  # the processes start here
+        with _signals_blocked():  # the processes start here
             batches = self._pool.map(job, seeds, [population] * jobs)
         for made in batches:
             messages += made
@@ -87,7 +87,7 @@ class Signers:
 
 
 @contextmanager
-def _signals_held_back() -> Iterator[None]:
+def _signals_blocked() -> Iterator[None]:
     """Blocks interrupt signals, so that workers started in the block never get them.
 
     A terminal signals the whole process group, and a pool that loses a worker never shuts down.

@@ -8,7 +8,7 @@ import psutil
 
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.manage import node_states, process_of
-from tallystick_loadtests.errors import NodeSilentError
+from tallystick_loadtests.errors import NodeUnresponsiveError
 from tallystick_node.storage.disk_space import RESERVE_FILE
 
 Count = TypeVar("Count", int, float)
@@ -43,7 +43,7 @@ class Usage:
 
     @classmethod
     def of(cls, layout: ClusterLayout, client: psutil.Process | None = None) -> "Usage":
-        """Takes a snapshot, raising `NodeSilentError` if a node does not respond.
+        """Takes a snapshot, raising `NodeUnresponsiveError` if a node does not respond.
 
         `client` is the load-generating process, by default the current one.
         """
@@ -54,7 +54,7 @@ class Usage:
         for state in node_states(layout, timeout_s=PATIENCE_S):
             node = process_of(layout, state.raft_id)
             if state.status is None or node is None:
-                raise NodeSilentError(f"node {state.raft_id} is not responding")
+                raise NodeUnresponsiveError(f"node {state.raft_id} is not responding")
             name = f"node{state.raft_id}"
             signatures[name] = state.status.signatures_verified
             syncs[name] = state.status.log_syncs

@@ -64,7 +64,7 @@ from tallystick_node.peers.certificates import (
 from tallystick_node.peers.connections import Connections
 from tallystick_node.peers.identity import DATABASE_DIRECTORY, NodeIdentity
 from tallystick_node.peers.node_recovery import Operators
-from tallystick_node.peers.restore_epochs import check_decided, check_replaced
+from tallystick_node.peers.restore_epochs import check_restoration_signatures, check_replaced
 from tallystick_node.reading.audit_log import TRAIL_FILE, AuditLog
 from tallystick_node.reading.history_pages import HistoryReads
 from tallystick_node.reading.membership_proofs import MembershipProofs
@@ -130,12 +130,12 @@ def _operators(kernel: Kernel) -> list[PrincipalId]:
     return [each for each in principals if kernel.row(Table.PRINCIPAL, each) is not None]
 
 
-def _who_decides(kernel: Kernel) -> Operators:
+def _operator_view(kernel: Kernel) -> Operators:
     """Returns a live view of the ledger's active operators and their quorum."""
-    return Operators(partial(_office_of, kernel), lambda: kernel.status().operator_quorum)
+    return Operators(partial(_active_operator_of, kernel), lambda: kernel.status().operator_quorum)
 
 
-def _office_of(kernel: Kernel, key: PublicKey) -> bytes | None:
+def _active_operator_of(kernel: Kernel, key: PublicKey) -> bytes | None:
     """Returns the principal of an active operator key, or None for any other key."""
     row = kernel.row(Table.KEY, key)
     if row is None:
@@ -225,10 +225,10 @@ class Node:
             None, partial(recover, identity.genesis_bytes, self.store, machine=machine)
         )
         self.membership = self._recovered_membership()
-        self._warn_of_strangers()
+        self._warn_of_unknown_nodes()
         self.lost_nodes.membership = self.membership
-        recovered, operators = self.kernel.status(), _who_decides(self.kernel)
-        check_decided(identity, self.membership, operators, recovered.next_sequence)
+        recovered, operators = self.kernel.status(), _operator_view(self.kernel)
+        check_restoration_signatures(identity, self.membership, operators, recovered.next_sequence)
         log.info("recovered", applied_index=applied, next_sequence=recovered.next_sequence)
         self.verifier = self._make_verifier()
         self.replica = Replica(
@@ -286,7 +286,7 @@ class Node:
         """Returns the membership in the state rebuilt at startup."""
         return self.config.membership(self.genesis, self.kernel.nodes())
 
-    def _warn_of_strangers(self) -> None:
+    def _warn_of_unknown_nodes(self) -> None:
         """Warns about configured nodes that the ledger never had, which may be typos."""
         membership, own = self.membership, self.config.raft_id
         strangers = sorted(self.config.nodes.keys() - membership.known.keys())
@@ -310,7 +310,7 @@ class Node:
         return Verifier(
             self.kernel,
             threads=work.threads(cores),
-            usual_threads=work.usual_threads(cores),
+            fast_path_threads=work.fast_path_threads(cores),
             entropy=self._machine.random,
         )
 

@@ -167,7 +167,7 @@ class WorkSettings(_Section):
         """Returns the threads per batch verification on a machine with `core_count` cores."""
         return self.verify_threads or max(1, core_count // self.nodes_per_machine)
 
-    def usual_threads(self, core_count: int) -> int:
+    def fast_path_threads(self, core_count: int) -> int:
         """Returns the number of verification threads for the leader's small batches."""
         return self.verify_threads or core_count
 

@@ -127,14 +127,14 @@ class Environment:
     """A node's source of time, randomness and worker threads.
 
     Attributes:
-        has_short_ways: Whether to use the append fast path and batch small blocks on followers. The
+        has_fast_paths: Whether to use the append fast path and batch small blocks on followers. The
             simulator tests both settings.
         monotonic_s: A monotonic clock.
         random: Returns the given number of cryptographically secure random bytes.
     """
 
     worker = Worker
-    has_short_ways = True
+    has_fast_paths = True
     monotonic_s: Callable[[], float] = staticmethod(time.monotonic)
     random: Callable[[int], bytes] = staticmethod(os.urandom)
 

@@ -15,7 +15,7 @@ NodeError
 │   └── DamagedLogError        acknowledged data is missing or corrupt (.index)
 ├── UnauthenticatedError       the caller is not authenticated (clients/access.py)
 ├── DeniedError                the caller is not authorized (clients/access.py)
-├── UntracedError              the audit log cannot be written (reading/audit_log.py)
+├── AuditLogError              the audit log cannot be written (reading/audit_log.py)
 └── ReplicaError               a transient failure: a retry may succeed
     ├── NotLeaderError         (.leader_id, 0 when unknown)
     ├── ProposalRefusedError   too much is uncommitted
@@ -119,7 +119,7 @@ class DeniedError(NodeError):
     """The caller is authenticated, but its key never permits this request."""
 
 
-class UntracedError(NodeError):
+class AuditLogError(NodeError):
     """The audit log cannot be written, so this node rejects reads with AUDIT keys."""
 
 

@@ -47,7 +47,7 @@ CONNECTIONS_AT_ONCE: Final = 16
 MAX_SILENT_PEERS: Final = 128
 # Peer port connections without a direct connection's proof, per `PEER_HANDSHAKE_TIMEOUT_MS`:
 # unknown hosts, repairs and older nodes (two each). One host can use half.
-MAX_PEER_VISITORS: Final = 64
+MAX_UNPROVEN_PEER_CONNECTIONS: Final = 64
 # Direct connections that one peer may open per `PEER_HANDSHAKE_TIMEOUT_MS`. It needs two per dial.
 # All handshakes share one thread, which this many occupy for 0.1 s.
 MAX_PEER_DIALS: Final = 32
@@ -242,11 +242,11 @@ MAX_VERIFY_BATCH_BYTES: Final = 2 * _MIB
 SMALL_VERIFY_BYTES: Final = 1024
 # Up to 84 payments from the leader or a known connection are verified on the loop. This blocks it
 # for 1 ms, or for 20 ms on a follower if every record registers a key.
-USUAL_VERIFY_BYTES: Final = 32 * _KIB
+FAST_PATH_VERIFY_BYTES: Final = 32 * _KIB
 # Signatures sampled individually from a new connection's message, in about 0.5 ms.
-STRANGER_SAMPLE: Final = 8
+NEW_CONNECTION_SAMPLE: Final = 8
 # A larger message from a new connection is verified in a batch of its own.
-STRANGER_ALONE_BYTES: Final = 4 * _KIB
+NEW_CONNECTION_BATCH_BYTES: Final = 4 * _KIB
 # Budgets for looking up the original results of one message's duplicates: bytes read, minimum cost
 # per block, and time. Envelopes beyond the budget must be retried.
 MAX_ORIGINAL_BYTES: Final = 16 * _MIB

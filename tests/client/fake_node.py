@@ -431,7 +431,7 @@ class FakeNode:
         )  # type: ignore[arg-type]
 
     async def _get_orders(self, _: pb.GetOrdersRequest, caller: Caller) -> pb.GetOrdersResponse:
-        access.require_overseer(caller.reader())
+        access.require_operator_or_auditor(caller.reader())
         return orders_of(self.cluster.ledger)
 
     async def _get_netting(

@@ -25,7 +25,7 @@ class FakeReads:
     async def wait_for_state(self, **_: object) -> None:
         """Returns immediately."""
 
-    async def of_one_state(
+    async def read_consistently(
         self, _party: bytes, _row_count: int, read: Callable[[], Answer]
     ) -> tuple[Answer, int]:
         return read(), self._ledger.state.next_sequence_number

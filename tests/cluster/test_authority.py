@@ -18,7 +18,7 @@ from tallystick.errors import ConnectionFailed
 from tallystick.profile import write_profile
 from tallystick_cluster import pki
 from tallystick_ledger.governance.members_file import file_name
-from tallystick_node.admin.node_recovery import SilentError, ask_by_tls
+from tallystick_node.admin.node_recovery import PeerUnreachableError, ask_by_tls
 from tallystick_node.config import NodeConfig
 from tallystick_node.errors import RecoveryRefusedError
 from tallystick_node.peers.identity import CERTIFICATE_FILE
@@ -90,7 +90,7 @@ def test_a_new_authority_takes_the_place_of_the_old_one(changeable: Nodes, tmp_p
         asyncio.run(ask_by_tls(identity_of(nodes.directory(2)), peers, 3, b""))
     elsewhere = nodes.directory(2) / CERTIFICATE_FILE
     former = replace(former, ca_pem=nodes.layout.ca_pem, certificate_path=elsewhere)
-    with pytest.raises(SilentError):
+    with pytest.raises(PeerUnreachableError):
         asyncio.run(ask_by_tls(former, peers, 3, b""))
 
 

@@ -43,7 +43,7 @@ from tallystick_cluster.manage import (
     wait_answer,
     wait_ready,
 )
-from tallystick_cluster.ports import leave_taken_ports
+from tallystick_cluster.ports import reassign_taken_ports
 from tallystick_ledger import rules
 from tallystick_ledger.genesis import Genesis
 from tallystick_node.config import NodeConfig
@@ -275,18 +275,18 @@ def test_a_cluster_leaves_ports_that_others_have_taken(cluster: ClusterLayout) -
     write_profile(cluster.directory / FILE_NAME, endpoints=cluster.endpoints, key="k")
     (node,) = cluster.nodes
     host, _, port = node.peer.rpartition(":")
-    assert leave_taken_ports(cluster) == {}
+    assert reassign_taken_ports(cluster) == {}
     with socket.create_server((host, int(port))):
-        moved = leave_taken_ports(cluster)
+        moved = reassign_taken_ports(cluster)
         assert list(moved) == [node.peer]
         after = ClusterLayout.open(cluster.directory)
         assert after.nodes == (replace(node, peer=moved[node.peer]),)
         config = NodeConfig.load(cluster.node_directory(1))
         assert config.listen_peer == config.nodes[1].peer == moved[node.peer]
-        assert leave_taken_ports(after) == {}
+        assert reassign_taken_ports(after) == {}
     client_host, _, client_port = node.client.rpartition(":")
     with socket.create_server((client_host, int(client_port))):
-        moved = leave_taken_ports(after)
+        moved = reassign_taken_ports(after)
     assert moved[node.client] in (cluster.directory / FILE_NAME).read_text()
 
 

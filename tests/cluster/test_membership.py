@@ -16,7 +16,7 @@ from tallystick import Client, SigningKey
 from tallystick.cli import app
 from tallystick_cluster import membership
 from tallystick_cluster.agreed_membership import who_runs
-from tallystick_cluster.errors import CalledOffError, ClusterError
+from tallystick_cluster.errors import AdditionCancelledError, ClusterError
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.manage import log_tail, stop_nodes, wait_ready
 from tallystick_cluster.membership import add_node, remove_node
@@ -128,7 +128,7 @@ def test_a_newcomer_is_called_off(nodes: Nodes) -> None:
         remove_node(ClusterLayout.open(directory), 5)
 
     for raft_id, call_off in ((4, interrupt), (5, remove)):
-        with pytest.raises(CalledOffError, match=f"node {raft_id} was called off"):
+        with pytest.raises(AdditionCancelledError, match=f"node {raft_id} was called off"):
             add_node(nodes.layout, call_off)
         assert not nodes.layout.node_directory(raft_id).exists()
         assert ClusterLayout.open(directory) == nodes.layout

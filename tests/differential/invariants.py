@@ -198,7 +198,7 @@ class Invariants:
         marked: Counter[bytes] = Counter()
         rests = {row.hold: row.rest for row in state.holds if row.is_open}
         for hold in state.holds:
-            if debts.may_come_late(state, hold, state.terms.get(hold.hold), final=True):
+            if debts.allows_late_capture(state, hold, state.terms.get(hold.hold), final=True):
                 rests[hold.hold] = 0
         channels = {row.channel: row.rest for row in state.channels if row.is_open}
         for mark in state.marks:

@@ -203,7 +203,7 @@ def sweep_comes_a_nanosecond_late(patch: pytest.MonkeyPatch) -> None:
 
 
 def sweep_goes_by_id_alone(patch: pytest.MonkeyPatch) -> None:
-    original = State._begin_orders
+    original = State._make_schedules
 
     def begin_orders(state: State) -> None:
         original(state)
@@ -220,7 +220,7 @@ def sweep_goes_by_id_alone(patch: pytest.MonkeyPatch) -> None:
 
         patch.setattr(state.expiring_holds, "first", by_id)
 
-    patch.setattr(State, "_begin_orders", begin_orders)
+    patch.setattr(State, "_make_schedules", begin_orders)
 
 
 def expiry_of_nothing_has_no_effect(patch: pytest.MonkeyPatch) -> None:
@@ -369,10 +369,10 @@ def a_closing_channel_can_be_topped_up(patch: pytest.MonkeyPatch) -> None:
 
 
 def channels_do_not_count_for_the_cap(patch: pytest.MonkeyPatch) -> None:
-    def check_pinned_cap(state: State, payer: PrincipalId, **_: bool) -> None:
+    def check_open_hold_quota(state: State, payer: PrincipalId, **_: bool) -> None:
         require(state.holds.count(payer) < state.genesis.caps.open_holds, Code.CAP_EXCEEDED)
 
-    patch.setattr(reserving, "check_pinned_cap", check_pinned_cap)
+    patch.setattr(reserving, "check_open_hold_quota", check_open_hold_quota)
 
 
 def channels_are_forgotten_at_once(patch: pytest.MonkeyPatch) -> None:
@@ -418,11 +418,11 @@ def window_of_corrections_is_never_over(patch: pytest.MonkeyPatch) -> None:
 
 
 def frozen_payers_get_nothing_back(patch: pytest.MonkeyPatch) -> None:
-    def check_can_give_back(payer: AccountRow, payee: AccountRow) -> None:
+    def check_refundable(payer: AccountRow, payee: AccountRow) -> None:
         accounts.check_open(payee)
         accounts.check_open(payer)
 
-    patch.setattr(corrections, "_check_can_give_back", check_can_give_back)
+    patch.setattr(corrections, "_check_can_refund", check_refundable)
 
 
 def corrected_totals_are_kept_for_ever(patch: pytest.MonkeyPatch) -> None:

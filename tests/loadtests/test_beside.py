@@ -106,7 +106,7 @@ def test_the_newest_postgresql_is_found_where_debian_has_it(
 ) -> None:
     monkeypatch.setenv("PATH", "/usr/bin:/bin")
     monkeypatch.setattr(postgres, "DEBIAN", tmp_path)
-    monkeypatch.setattr(postgres, "_user_besides_root", lambda: None)
+    monkeypatch.setattr(postgres, "_non_root_user", lambda: None)
     _program(tmp_path / "17/bin", "psql")  # a client alone is not enough
     with pytest.raises(PeerMissingError, match="apt install postgresql"):
         postgres.Postgres.find(tmp_path)

@@ -132,7 +132,7 @@ class Past:
     def log_time_ns(self) -> int:
         return self._book.engine.position()[1]
 
-    async def of_one_state(
+    async def read_consistently(
         self, _party: bytes, _row_count: int, read: Callable[[], Any]
     ) -> tuple[Any, int]:
         return read(), self.next_sequence

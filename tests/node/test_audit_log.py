@@ -9,7 +9,7 @@ import pytest
 import pytest_asyncio
 
 from tallystick_ledger.ids import PublicKey
-from tallystick_node.errors import UntracedError
+from tallystick_node.errors import AuditLogError
 from tallystick_node.reading import audit_log as read_trail
 from tallystick_node.reading.audit_log import AuditLog
 from tallystick_node.storage.audit_log import AuditLogFile, AuditRead, Wanted
@@ -93,7 +93,7 @@ async def test_nothing_is_noted_without_room(tmp_path: Path) -> None:
     disk = Disk()
     trail = AuditLog(tmp_path / "reads.sqlite", disk)
     disk.has_room = False
-    with pytest.raises(UntracedError, match="its disk is full; ask another node"):
+    with pytest.raises(AuditLogError, match="its disk is full; ask another node"):
         trail.note(read(1))
     disk.has_room = True
     trail.note(read(2))
@@ -110,13 +110,13 @@ async def test_a_file_that_fails_gets_what_it_missed_once_it_works(
         broken.setattr(AuditLogFile, "append", fail)
         trail.note(read(1))
         await trail.page(Wanted())
-        with pytest.raises(UntracedError, match="disk is full"):
+        with pytest.raises(AuditLogError, match="disk is full"):
             trail.note(read(2))
     while True:
         try:
             trail.note(read(3))
             break
-        except UntracedError:
+        except AuditLogError:
             await asyncio.sleep(0.01)
     found = await trail.page(Wanted(oldest_first=True))
     assert [each.at_ns for each in found.reads] == [1, 3]

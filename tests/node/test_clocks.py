@@ -171,7 +171,7 @@ class Judged:
     def acknowledged_by(self, peer: int) -> int:
         return 40 * (peer > 1)
 
-    def set_doubt(self, doubt: StaleReplicaGuard | None) -> None:
+    def set_stale_guard(self, doubt: StaleReplicaGuard | None) -> None:
         self.doubt = doubt
 
     def set_reluctant(self, reluctant: bool) -> None:

@@ -104,9 +104,9 @@ def test_the_environment_beats_the_file(tmp_path: Path, monkeypatch: pytest.Monk
     assert config.raft.tick_ms == 77
     assert config.work.threads(8) == 2
     assert config.work.threads(2) == 1
-    assert config.work.usual_threads(2) == 2
+    assert config.work.fast_path_threads(2) == 2
     monkeypatch.setenv("TALLYSTICK_WORK__VERIFY_THREADS", "1")
-    assert NodeConfig.load(tmp_path).work.usual_threads(2) == 1
+    assert NodeConfig.load(tmp_path).work.fast_path_threads(2) == 1
 
 
 @pytest.mark.parametrize(

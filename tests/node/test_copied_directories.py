@@ -15,7 +15,7 @@ from tallystick_node.consensus import stale_replica
 from tallystick_node.consensus.stale_replica import (
     ORIGINAL_FILE,
     is_copy,
-    keep_noting,
+    refresh_marker_forever,
     note_original,
 )
 from tallystick_node.errors import NodeError
@@ -254,7 +254,7 @@ async def test_a_running_node_makes_a_new_mark_after_it_wrote(
         now = look or now
         return now[0]
 
-    task = asyncio.create_task(keep_noting(home, sync_count, lambda: now[1]))
+    task = asyncio.create_task(refresh_marker_forever(home, sync_count, lambda: now[1]))
     await asyncio.wait_for(asked.wait(), 10)
     task.cancel()
     is_new = [after != before for before, after in itertools.pairwise(marks)]

@@ -86,7 +86,7 @@ def test_former_keys_stay_until_the_new_ones_are_proved(node: Path) -> None:
 def test_a_node_takes_only_what_an_operator_has_certified(node: Path) -> None:
     now, good = known(node, has_keys=True), next_keys(node)
     other = pki.make_ca(now_ns=NOW_NS)
-    own = pki.ask_for_certificate(4, authorities=b"", now_ns=NOW_NS)
+    own = pki.create_certificate_request(4, authorities=b"", now_ns=NOW_NS)
     forged = pki.grant_certificate(other, 4, own.certificate_pem, now_ns=NOW_NS, names=())
     for file in (replace(good, certificate=forged), replace(good, raft_id=5)):
         save(node / NEXT_DIRECTORY, file)

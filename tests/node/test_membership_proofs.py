@@ -210,10 +210,10 @@ async def test_what_a_newcomer_signs_counts_for_released_sdks(
     remaining = SimpleNamespace(members={2: None, 4: None})
     steps.membership = lambda: remaining  # type: ignore[assignment]
     own, known = (Note.parse(world.signed(each).decode()) for each in (4, 1))
-    assert await steps.for_everybody(known) == known
-    assert await steps.for_everybody(own) == own, "it does not wait for ever"
+    assert await steps.with_genesis_signatures(known) == known
+    assert await steps.with_genesis_signatures(own) == own, "it does not wait for ever"
     world.answers = {1: world.signed(1), 2: world.signed(2)}
-    shown = await steps.for_everybody(own)
+    shown = await steps.with_genesis_signatures(own)
     assert checkpoints.check(shown, genesis).cosigners == {2}
     assert set(own.signatures) < set(shown.signatures)
 

@@ -26,7 +26,7 @@ from tallystick_node.config import PeerAddress
 from tallystick_node.limits import (
     MAX_FRAME_BYTES,
     MAX_PEER_DIALS,
-    MAX_PEER_VISITORS,
+    MAX_UNPROVEN_PEER_CONNECTIONS,
     MAX_SILENT_PEERS,
     STREAM_OPEN_TIMEOUT_S,
 )
@@ -35,7 +35,7 @@ from tallystick_node.peers import direct_connections as peer_links
 from tallystick_node.peers import handshake, transport
 from tallystick_node.peers.direct_connections import (
     DirectConnection,
-    NoLinksError,
+    DirectConnectionRejectedError,
     OutboundConnection,
 )
 from tallystick_node.peers.handshake import Handshakes
@@ -126,7 +126,7 @@ async def test_nodes_that_know_no_links_are_talked_to_by_streams(cluster, monkey
     monkeypatch.setattr(PeerPort, "_relay", relay_late)
     monkeypatch.setattr(Handshakes, "dialler", lambda *_: 0)
     await cluster.start()
-    with pytest.raises(NoLinksError):
+    with pytest.raises(DirectConnectionRejectedError):
         await caller(cluster, 1).open(2, cluster.addresses[2].peer)
     blocks = await cluster.commit(3, records=2_000)
     await cluster.until_all_have(blocks)
@@ -263,7 +263,7 @@ async def test_crowds_at_the_port_keep_no_node_out(cluster, monkeypatch, is_defe
     blocks = await cluster.commit(1)
     host, _, port = cluster.addresses[1].peer.rpartition(":")
     proof = a_caller(cluster, None).proofs.make(2)  # for another node
-    sayings = (MAX_SILENT_PEERS + 20) * [b""] + MAX_PEER_VISITORS * [b"\x16\x03"] + 20 * [proof]
+    sayings = (MAX_SILENT_PEERS + 20) * [b""] + MAX_UNPROVEN_PEER_CONNECTIONS * [b"\x16\x03"] + 20 * [proof]
     crowd = []
     for saying in sayings:
         reader, writer = await asyncio.open_connection(host, int(port))
@@ -448,7 +448,7 @@ async def test_who_waits_for_tls_is_reached_by_grpc(cluster, monkeypatch):
     monkeypatch.setattr(peer_links, "LINK_ANSWER_S", 0.1)
     async with await asyncio.start_server(lambda *_: None, "127.0.0.1", 0) as silent:
         port = silent.sockets[0].getsockname()[1]
-        with pytest.raises(NoLinksError):
+        with pytest.raises(DirectConnectionRejectedError):
             await caller(cluster, 3).open(1, f"127.0.0.1:{port}")
 
 

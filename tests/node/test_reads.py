@@ -31,7 +31,7 @@ class Kernel:
 async def test_a_read_that_a_block_came_into_is_made_again(row_count: int) -> None:
     kernel = Kernel(blocks=3)
     reads = Reads(kernel=kernel, store=None, source=None, applied_index=0)
-    rows, before = await reads.of_one_state(
+    rows, before = await reads.read_consistently(
         b"party", row_count, lambda: (kernel.balance(), kernel.balance())
     )
     reads.close()
@@ -63,5 +63,5 @@ async def test_a_read_ends_while_blocks_never_do():
     kernel = Kernel(blocks=10**9)
     reads = Reads(kernel=kernel, store=None, source=None, applied_index=0)
     async with asyncio.timeout(5):
-        rows, before = await reads.of_one_state(b"party", 1, kernel.balance)
+        rows, before = await reads.read_consistently(b"party", 1, kernel.balance)
     assert before <= rows

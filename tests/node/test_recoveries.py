@@ -29,7 +29,7 @@ from tallystick_ledger.records import Members, NodeKeys, NodeRole
 from tallystick_ledger.signing.keys import SigningKey
 from tallystick_node.admin.node_recovery import (
     NEW_INCARNATION_FILE,
-    SilentError,
+    PeerUnreachableError,
     announce,
     draw_up,
     find_nodes,
@@ -125,7 +125,7 @@ class Node:
     def now(self) -> Moment:
         return Moment(NOW_NS, self.now_ns)
 
-    def starts_anew(self, peer: int) -> None:
+    def on_peer_recovered(self, peer: int) -> None:
         self.renewed.append(peer)
 
     def log_position(self) -> tuple[int, int]:
@@ -442,7 +442,7 @@ async def test_a_lost_node_finds_those_that_came_later(node: Node) -> None:
     async def ask(members: Mapping[int, Member], peer: int, _: bytes) -> bytes:
         assert peer in members
         if peer not in known:
-            raise SilentError("off")
+            raise PeerUnreachableError("off")
         return replace(standing, nodes=known[peer]).encode()
 
     read = {fourth.table: fourth, known[4]: newest}.__getitem__

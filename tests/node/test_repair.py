@@ -18,7 +18,7 @@ from tests.node.store_tools import (
     new_store,
 )
 
-from tallystick_node.admin.repair import NoAnswerError, put_back_damaged, repair
+from tallystick_node.admin.repair import NoAnswerError, repair_entries, repair
 from tallystick_node.applying.sealer import Cutter
 from tallystick_node.errors import DamagedLogError, StartRefusedError
 from tallystick_node.peers.grpc_streams import channel_to
@@ -79,7 +79,7 @@ async def test_what_is_damaged_is_put_back_and_nothing_else(damaged: Path) -> No
 
     told: list[tuple[int, int]] = []
     store = Store.open(damaged, OWNER, for_repair=True)
-    put_back = await put_back_damaged(
+    put_back = await repair_entries(
         store, (1, 2), peers_with(silent, remembers), lambda *each: told.append(each)
     )
     store.close()
@@ -91,7 +91,7 @@ async def test_what_is_damaged_is_put_back_and_nothing_else(damaged: Path) -> No
     assert [payload for _, payload in store.payloads(1, LAST + 1)] == [
         has_all(index) for index in range(1, LAST + 1)
     ]
-    assert await put_back_damaged(store, (1,), peers_with(silent), ignore) == {}
+    assert await repair_entries(store, (1,), peers_with(silent), ignore) == {}
     store.close()
 
 
@@ -99,7 +99,7 @@ async def test_other_bytes_are_never_taken(damaged: Path) -> None:
     store = Store.open(damaged, OWNER, for_repair=True)
     answers = peers_with(lambda index: has_all(index + 1), silent)
     with pytest.raises(DamagedLogError) as caught:
-        await put_back_damaged(store, (1, 2), answers, ignore)
+        await repair_entries(store, (1, 2), answers, ignore)
     assert caught.value.index == 3
     assert "node 1 has other bytes there; node 2: does not answer" in str(caught.value)
     with pytest.raises(DamagedLogError):
@@ -116,9 +116,9 @@ async def test_a_damaged_segment_is_put_back(tmp_path: Path) -> None:
         pass
     store.segments.paths()[1].unlink()
     peers = peers_with(lambda index: has_all(index) if index < 9 else b"something else", has_all)
-    put_back = await put_back_damaged(store, (1, 2), peers, ignore)
+    put_back = await repair_entries(store, (1, 2), peers, ignore)
     assert put_back == dict.fromkeys(range(6, 11), 2)
-    assert await put_back_damaged(store, (1,), peers_with(silent), ignore) == {}
+    assert await repair_entries(store, (1,), peers_with(silent), ignore) == {}
     store.close()
 
 

@@ -21,7 +21,7 @@ from tallystick_node.peers.node_recovery import Operators
 from tallystick_node.peers.restore_epochs import (
     REPLACED_FILE,
     RestoreEpoch,
-    check_decided,
+    check_restoration_signatures,
     check_replaced,
 )
 from tallystick_node.peers.wire import Refusal
@@ -98,10 +98,10 @@ def test_who_decided_once_does_not_decide_today(
         Membership.from_genesis(identity.genesis),
         replace(identity, restorations=(note,)),
     )
-    check_decided(restored, membership, EVERYBODY, 9)
-    check_decided(restored, membership, operators, 10)  # once started, operators may change
+    check_restoration_signatures(restored, membership, EVERYBODY, 9)
+    check_restoration_signatures(restored, membership, operators, 10)  # once started, operators may change
     with pytest.raises(WrongStoreError, match="operators in office: 1"):
-        check_decided(restored, membership, operators, 9)
+        check_restoration_signatures(restored, membership, operators, 9)
 
 
 def test_former_keys_of_all_nodes_end_nobody(layout: ClusterLayout, identity: NodeIdentity) -> None:

@@ -290,7 +290,7 @@ async def test_a_key_that_is_revoked_while_its_read_waits_gets_nothing() -> None
             return each
         raise UnauthenticatedError("revoked")
 
-    async def of_one_state(
+    async def read_consistently(
         _party: bytes, _count: int, read: Callable[[], object]
     ) -> tuple[object, int]:
         return read(), 1
@@ -298,7 +298,7 @@ async def test_a_key_that_is_revoked_while_its_read_waits_gets_nothing() -> None
     async def wait_for_state(**_: object) -> None:
         pass
 
-    reads = SimpleNamespace(of_one_state=of_one_state, wait_for_state=wait_for_state)
+    reads = SimpleNamespace(read_consistently=read_consistently, wait_for_state=wait_for_state)
     service = RowService(reads=reads, authenticator=None, kernel=kernel)
     asked = pb.GetRowsRequest(table=Table.ACCOUNT, keys=keys[Table.ACCOUNT][0])
     with pytest.raises(UnauthenticatedError):

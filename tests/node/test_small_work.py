@@ -338,7 +338,7 @@ async def test_the_leader_verifies_usual_batches_with_more_threads(
 ) -> None:
     admission = Mock(**{"registers_keys.return_value": registers_keys, "verify.return_value": 1})
     kernel = Mock(**{"admit.return_value": admission})
-    verifier = Verifier(kernel, threads=2, entropy=bytes, usual_threads=4)
-    await verifier.check_usual([b"message"], 0)
+    verifier = Verifier(kernel, threads=2, entropy=bytes, fast_path_threads=4)
+    await verifier.check_fast_path([b"message"], 0)
     verifier.close()
     admission.verify.assert_called_once_with(bytes(32), threads)

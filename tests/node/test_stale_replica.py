@@ -16,7 +16,7 @@ def net() -> Net:
 def test_a_node_in_doubt_elects_nobody_who_may_lack_what_it_has_forgotten(net: Net) -> None:
     """Node 1 has what node 2 acknowledged. Node 2 was restored, and node 3 was unreachable."""
     doubt = StaleReplicaGuard({1, 3})
-    net[2].shell.set_doubt(doubt)
+    net[2].shell.set_stale_guard(doubt)
     net.cut_off = {1}
     doubt.heard(3, 0, (0, 0))
     net.tick(100)
@@ -42,7 +42,7 @@ def test_a_ledger_that_was_restored_as_a_whole_goes_on(net: Net) -> None:
         doubt = StaleReplicaGuard(set(NODES) - {each})
         for peer in set(NODES) - {each}:
             doubt.heard(peer, *ends[peer])
-        shell.shell.set_doubt(doubt)
+        shell.shell.set_stale_guard(doubt)
         shell.shell.unreachable(first.raft_id)
     net.tick(40)  # the former leader has stepped down
     net.cut_off = set()

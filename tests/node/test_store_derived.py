@@ -121,7 +121,7 @@ def test_envelopes_of_operators_are_found(tmp_path: Path, *, is_older: bool) -> 
     assert found(1, 99, newest_first=True) == [(50, 2), (30, 1), (10, 2)]
     assert found(11, 50) == found(11, 50, newest_first=True) == [(30, 1)]
     assert found(1, 99, 1, newest_first=True) == [(50, 2)]
-    store.operators_are(first + stranger + second)  # a new operator
+    store.update_operators(first + stranger + second)  # a new operator
     ids = no_id + stranger + (60).to_bytes(8, "big")
     store.write_applied(6, first_sequence=60, timestamp_ns=6, rows=b"", ids=ids)
     assert found(31, 99) == [(50, 2), (60, 0)]

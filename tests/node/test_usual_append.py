@@ -41,7 +41,7 @@ class World:
             return accept(Check(0, (job,))) is None
 
         raft_id = (peer or self.leader).raft_id
-        return self.follower.shell.receive_usual(raft_id, frame, self.net.now_ns, passes)
+        return self.follower.shell.receive_fast_path(raft_id, frame, self.net.now_ns, passes)
 
     def long_way(self, frame: bytes) -> None:
         self.follower.shell.receive(self.leader.raft_id, frame, self.net.now_ns)
@@ -118,5 +118,5 @@ def test_a_leader_that_sent_a_bad_block_is_not_heard() -> None:
 
 def test_a_node_that_may_be_an_older_copy_goes_the_long_way() -> None:
     world = new_world()
-    world.follower.shell.set_doubt(StaleReplicaGuard(set(NODES) - {world.follower.raft_id}))
+    world.follower.shell.set_stale_guard(StaleReplicaGuard(set(NODES) - {world.follower.raft_id}))
     assert world.refuses(world.frame())

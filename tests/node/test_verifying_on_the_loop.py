@@ -13,7 +13,7 @@ from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import TimestampNs
 from tallystick_ledger.records import Key, KeyOperation, Scope
 from tallystick_ledger.signing.keys import SigningKey
-from tallystick_node.limits import SMALL_VERIFY_BYTES, USUAL_VERIFY_BYTES
+from tallystick_node.limits import SMALL_VERIFY_BYTES, FAST_PATH_VERIFY_BYTES
 
 __all__ = ["rig"]
 
@@ -34,7 +34,7 @@ async def test_a_group_is_verified_on_the_loop_only_if_known_and_nobody_waits(
     for name in ("known", "also known"):
         rig.pipeline.connections.praise(name)
     assert await verified("known", "also known") == [True]
-    assert await verified("known", count=USUAL_VERIFY_BYTES // 384 + 1) == [False]
+    assert await verified("known", count=FAST_PATH_VERIFY_BYTES // 384 + 1) == [False]
     assert await verified("new") == [False]
     assert await verified("known", "new", "also known") == [False, False, True]
 
@@ -85,7 +85,7 @@ async def test_no_message_overtakes_one_that_is_being_verified(
         verify(*arguments)
 
     monkeypatch.setattr(rig.verifier, "_verify", verify_slowly)
-    large = b"".join(rig.envelope() for _ in range(USUAL_VERIFY_BYTES // 384 + 1))
+    large = b"".join(rig.envelope() for _ in range(FAST_PATH_VERIFY_BYTES // 384 + 1))
     first = rig.pipeline.take(large, "c1", at_once=True)
     assert await asyncio.to_thread(began.wait, 10)
     rig.pipeline.take(rig.envelope(), "c1", at_once=True)

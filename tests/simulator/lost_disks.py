@@ -14,7 +14,7 @@ from tallystick_ledger.governance.node_recovery import SignedRecovery
 from tallystick_node.admin.node_recovery import (
     ANSWER_TIMEOUT_S,
     NEW_INCARNATION_FILE,
-    SilentError,
+    PeerUnreachableError,
     announce,
     draw_up,
     finish,
@@ -111,4 +111,4 @@ async def _ask(node: SimNode, peer: int, request: bytes) -> bytes:
         async with asyncio.timeout(ANSWER_TIMEOUT_S):
             return await answer
     except TimeoutError as error:
-        raise SilentError("no answer") from error
+        raise PeerUnreachableError("no answer") from error

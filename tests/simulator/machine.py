@@ -34,7 +34,7 @@ class SimMachine:
         work_s: The maximum base duration of a worker job.
         sync_s: The average duration of a sync.
         apply_s: The extra time that the kernel takes per entry.
-        has_short_ways: Whether fast paths are on: small jobs on the event loop, appends that skip
+        has_fast_paths: Whether fast paths are on: small jobs on the event loop, appends that skip
             the queue, and the SDK's direct connections.
     """
 
@@ -47,7 +47,7 @@ class SimMachine:
         self.work_s = 0.000_1
         self.sync_s = 0.002
         self.apply_s = 0.0
-        self.has_short_ways = True
+        self.has_fast_paths = True
 
     @property
     def is_quick(self) -> bool:
@@ -111,7 +111,7 @@ class SimWorker:
             self._begin(0.0)
 
     def put(self, work: Callable[..., object], *what: object, is_small: bool = False) -> None:
-        if is_small and self._machine.has_short_ways and not self._is_busy:
+        if is_small and self._machine.has_fast_paths and not self._is_busy:
             self._is_instant = not self._is_instant and self._machine.is_quick
             if self._is_instant and not self._unheard_count:
                 self._do_instantly(work, what)

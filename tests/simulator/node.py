@@ -130,7 +130,7 @@ class SimNode:
     def listener(self) -> Listener | None:
         """Returns the node's listener for direct SDK connections, if it is open."""
         links = getattr(self.node, "links", None)
-        return links._listener if self.is_up and links and self.machine.has_short_ways else None
+        return links._listener if self.is_up and links and self.machine.has_fast_paths else None
 
     # -- lifecycle and faults ----------------------------------------------------------------------
 

@@ -52,8 +52,8 @@ def test_all_nodes_lose_power_200_times_while_members_change() -> None:
 @pytest.mark.parametrize("nodes", [1, 3, 5])
 def test_a_ledger_survives_much_trouble(nodes: int, first: int) -> None:
     for seed in range(first, first + len(PROFILES)):
-        for has_short_ways in (True, False):
-            play(seed, nodes, seconds=15.0, has_short_ways=has_short_ways)
+        for has_fast_paths in (True, False):
+            play(seed, nodes, seconds=15.0, has_fast_paths=has_fast_paths)
 
 
 @pytest.mark.thorough

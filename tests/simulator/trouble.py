@@ -71,9 +71,9 @@ class Trouble:
     """A scene that runs a profile for a fixed time, with fast paths on, off or chosen by seed."""
 
     def __init__(
-        self, profile: Profile, seconds: float = 30.0, *, has_short_ways: bool | None = None
+        self, profile: Profile, seconds: float = 30.0, *, has_fast_paths: bool | None = None
     ) -> None:
-        self._has_short_ways = has_short_ways
+        self._has_short_ways = has_fast_paths
         self._profile = profile
         self._seconds = seconds
         self.__name__ = profile.name
@@ -84,12 +84,12 @@ class Trouble:
         simulation.trace.say("", f"trouble: {profile.name}")
         simulation.network.weather = profile.weather
         # Fast paths are off in every second pass through the profiles.
-        has_short_ways = self._has_short_ways
-        if has_short_ways is None:
-            has_short_ways = simulation.seed // len(PROFILES) % 2 == 1
+        has_fast_paths = self._has_short_ways
+        if has_fast_paths is None:
+            has_fast_paths = simulation.seed // len(PROFILES) % 2 == 1
         for node in simulation.nodes.values():
-            node.machine.has_short_ways = has_short_ways
-            node.machine.sync_s = profile.sync_s / (1 + has_short_ways)
+            node.machine.has_fast_paths = has_fast_paths
+            node.machine.sync_s = profile.sync_s / (1 + has_fast_paths)
         customers = [
             asyncio.create_task(self._pay()),
             asyncio.create_task(self._look()),

@@ -41,7 +41,7 @@ from tallystick_proto.v1 import ledger_pb2
 _NS_PER_S = 1_000_000_000
 _NO_DEADLINE = TimeLeft(None)
 # For drafts that only explain a rejection, so that they consume no real randomness.
-_NO_CHANCE = Environment(random_bytes=lambda count: b"\x01" * count)
+_FIXED_RANDOMNESS = Environment(random_bytes=lambda count: b"\x01" * count)
 _Id = TypeVar("_Id", bound=bytes)
 _Made = TypeVar("_Made")
 
@@ -278,7 +278,7 @@ class Connection:
         else:
             if not receipt.result_bytes and not self._witnesses.is_news(receipt.timestamp_ns):
                 return receipt
-            alike = Draft(self.ledger_id, who, 0.0, _NO_CHANCE)
+            alike = Draft(self.ledger_id, who, 0.0, _FIXED_RANDOMNESS)
             alike.add(record)
             return await self._checked(receipt, alike)
         return (await self.make(lambda draft: draft.add(record), signer, time.left_s))[1]

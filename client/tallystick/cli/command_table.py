@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 # Typer adds these options to every app, but only the root command should have them.
 _COMPLETION: Final = frozenset({"install_completion", "show_completion"})
 # Optional packages that add commands. The SDK imports only their `commands` modules.
-_ABOVE: Final = (
+_OPTIONAL_PACKAGES: Final = (
     "tallystick_cluster",
     "tallystick_admin",
     "tallystick_demo",
@@ -131,7 +131,7 @@ OWN: Final[Panels] = {
 def panels() -> Panels:
     """Returns the commands of all installed packages, grouped by help panel."""
     brought: list[Panels] = [OWN]
-    for package in _ABOVE:
+    for package in _OPTIONAL_PACKAGES:
         with suppress(ModuleNotFoundError):
             brought.append(import_module(f"{package}.commands").COMMANDS)
     found: dict[str, dict[str, Entry]] = {}

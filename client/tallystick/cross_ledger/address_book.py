@@ -155,9 +155,9 @@ class RemoteAddressBook:
             return
         for other in self.names():
             if "@" in other and not (replace and other == name):
-                self._require_in_line(name, new, other)
+                self._require_consistent(name, new, other)
 
-    def _require_in_line(self, name: str, new: Introduction, other: str) -> None:
+    def _require_consistent(self, name: str, new: Introduction, other: str) -> None:
         """Raises InvalidArgument if `new` conflicts with the introduction `other`."""
         old, ledger_name = self.get(other), _ledger_of(other)
         if old.ledger_id != new.ledger_id:
@@ -166,7 +166,7 @@ class RemoteAddressBook:
                     f"The address book already uses the name {ledger_name} for a different ledger.",
                     advice="Choose another name after the @.",
                 )
-            if share_a_name(old.ledger_id, new.ledger_id):
+            if share_id_prefix(old.ledger_id, new.ledger_id):
                 raise InvalidArgument(
                     "This ledger's ID has the same prefix as the ID of a different ledger, "
                     f"{ledger_name}.",
@@ -232,7 +232,7 @@ def known_histories(where: AddressBook | Path) -> dict[str, History]:
     return found
 
 
-def share_a_name(one: LedgerId, other: LedgerId) -> bool:
+def share_id_prefix(one: LedgerId, other: LedgerId) -> bool:
     """Whether two ledger IDs share the prefix that a payment destination stores."""
     return one[:_NAMING_BYTES] == other[:_NAMING_BYTES]
 

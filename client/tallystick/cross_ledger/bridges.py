@@ -22,7 +22,7 @@ from tallystick import limits
 from tallystick.base.connection import Connection
 from tallystick.building.draft import build, require_amount
 from tallystick.building.references import reference_number, resolve_idempotency_key
-from tallystick.cross_ledger.address_book import PROBABLY_FORGED, RemoteAddressBook, share_a_name
+from tallystick.cross_ledger.address_book import PROBABLY_FORGED, RemoteAddressBook, share_id_prefix
 from tallystick.cross_ledger.history_search import first_confirmed
 from tallystick.cross_ledger.introductions import Introduction, make_introduction
 from tallystick.cross_ledger.offers import MAX_DELIVERED
@@ -132,7 +132,7 @@ class Bridges(Resource):
                 "with payments to any payee.",
                 advice="To add it anyway, give it a name: tallystick introduce FILE --as NAME",
             )
-        if not is_here and share_a_name(introduction.ledger_id, self._connection.ledger_id):
+        if not is_here and share_id_prefix(introduction.ledger_id, self._connection.ledger_id):
             raise InvalidArgument(
                 "This ledger's ID has the same prefix as your own ledger's ID.",
                 advice=PROBABLY_FORGED,

@@ -16,7 +16,7 @@ import h11
 
 _HEAD_BYTES: Final = 16 << 10
 _READ_BYTES: Final = 4 << 10
-_NOT_NOW: Final = frozenset({429, 500, 502, 503, 504})
+_RETRYABLE_STATUSES: Final = frozenset({429, 500, 502, 503, 504})
 
 
 class BadResponseError(Exception):
@@ -86,7 +86,7 @@ async def _read_response(
         elif isinstance(event, h11.Response | h11.InformationalResponse):
             if (status := event.status_code) != HTTPStatus.OK:
                 reason = f"responded with HTTP status {status}"
-                raise BadResponseError(reason, may_pass=status in _NOT_NOW)
+                raise BadResponseError(reason, may_pass=status in _RETRYABLE_STATUSES)
             announced_bytes = int(dict(event.headers).get(b"content-length", 0))
         if max(len(body), announced_bytes) > max_bytes:
             raise BadResponseError(f"responded with more than {max_bytes:,} bytes")

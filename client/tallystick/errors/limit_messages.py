@@ -19,7 +19,7 @@ _LIMITED: Final = {
 }
 
 
-def no_room(limit: "LimitDetail", resets_at_ns: int | None) -> str:
+def limit_exceeded_message(limit: "LimitDetail", resets_at_ns: int | None) -> str:
     """Returns a message that says which limit was exceeded and when it resets.
 
     `resets_at_ns` is None for a limit that never resets.

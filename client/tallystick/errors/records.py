@@ -1,6 +1,6 @@
 """Exceptions for the result codes with which the ledger rejects a record."""
 
-from tallystick.errors.limit_messages import no_room
+from tallystick.errors.limit_messages import limit_exceeded_message
 from tallystick.errors.refusals import Receipt, RecordRefused
 from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import AccountId, TimestampNs
@@ -307,7 +307,7 @@ class LimitExceeded(RecordRefused, codes="LIMIT_EXCEEDED"):
         self.resets_in_s, self.by_holds = limit.resets_in_s, limit.by_holds
         resets_at_ns = receipt.timestamp_ns + index + limit.resets_in_s * SECOND_NS
         self.resets_at_ns = TimestampNs(resets_at_ns) if limit.resets_in_s else None
-        said = no_room(limit, self.resets_at_ns)
+        said = limit_exceeded_message(limit, self.resets_at_ns)
         self.say(said, is_alone=receipt.record_count == 1)
 
 

@@ -240,7 +240,7 @@ class Hold:
         self._observed = min(amount, self.maximum)  # charged even if this is cancelled below
         self._source = source
         self._owe()
-        await self._pin_for(amount)
+        await self._reserve_for(amount)
         self._observed = min(amount, self.maximum)
         if amount > self.maximum:
             self._is_cut = True
@@ -293,7 +293,7 @@ class Hold:
         except ConnectionFailed as error:  # the card is fetched again when the hold closes
             self._refusal = error
             return
-        await self._pin_for(bill.amount)
+        await self._reserve_for(bill.amount)
         if not self._take(bill, self._tariff):
             self._is_cut = True
             raise self._exhausted(self._observed) from self._refusal
@@ -339,7 +339,7 @@ class Hold:
         """Whether the hold's terms cap charges at the reserved amount."""
         return self._tariff is not None and self._tariff.overrun is Overrun.CAP
 
-    async def _pin_for(self, amount: int) -> None:
+    async def _reserve_for(self, amount: int) -> None:
         """Increases or renews the hold to cover `amount`, and records any failure."""
         more = self._sizing.more(amount, self.maximum, self._ceiling)
         try:
@@ -559,7 +559,7 @@ class Reservation:
             return
         what = f"Charging the hold {self._hold.id.hex()}"
         try:
-            await self._finisher.see_through(self._hold.end(is_complete=error is None), what)
+            await self._finisher.run_shielded(self._hold.end(is_complete=error is None), what)
         except TallystickError as problem:
             if error is None:
                 raise
@@ -574,12 +574,12 @@ class Reservation:
             try:
                 self._hold = await asyncio.shield(opening)
             except asyncio.CancelledError:
-                self._finisher.start(_give_back(opening), "Releasing a hold")
+                self._finisher.start(_release_abandoned_hold(opening), "Releasing a hold")
                 raise
         return self._hold
 
 
-async def _give_back(opening: "asyncio.Task[Hold]") -> None:
+async def _release_abandoned_hold(opening: "asyncio.Task[Hold]") -> None:
     """Releases a hold whose caller was cancelled while it was being placed."""
     await asyncio.wait([opening])
     if not opening.cancelled() and opening.exception() is None:

@@ -119,7 +119,7 @@ class Card:
             priced = {line.meter for line in own if line.tier == tier}
             for meter, whole in _wholes(model).items():
                 is_missing = whole in priced and meter not in priced
-                if is_missing and self._has_price_of_whole(meter, Served(model, 0, tier)):
+                if is_missing and self._falls_back_to_parent(meter, Served(model, 0, tier)):
                     flags = LineFlag.SAME_AS | LineFlag.ANY
                     found.append(PriceLine(model, meter, 0, tier, flags=flags, same_as=whole))
         return tuple(found)
@@ -131,7 +131,7 @@ class Card:
         length.
         """
         found = self._find(meter, served, input_length)
-        if found is UnpricedReason.NO_LINE and self._has_price_of_whole(meter, served):
+        if found is UnpricedReason.NO_LINE and self._falls_back_to_parent(meter, served):
             whole = self._find(_wholes(served.model)[meter], served, input_length)
             if isinstance(whole, PriceLine):
                 flags = whole.flags & LineFlag.ANY | LineFlag.SAME_AS
@@ -164,7 +164,7 @@ class Card:
                 return best
         return UnpricedReason.NOT_NOW if is_known else UnpricedReason.NO_LINE
 
-    def _has_price_of_whole(self, meter: Meter, served: Served) -> bool:
+    def _falls_back_to_parent(self, meter: Meter, served: Served) -> bool:
         """Returns whether a meter with no price line is billed at its parent's price.
 
         Does not apply if the catalog's price was unparsable, nor to the input of speech models,

@@ -161,7 +161,7 @@ class Reader:
         there = {draft.slot for draft in kept}
         self._gaps |= {(model, each.meter, each.tier) for each in lost if each.slot not in there}
         made: dict[str, list[PriceLine]] = {}
-        for draft in self._without_holes(entry, kept, lost):
+        for draft in self._without_incomplete_bands(entry, kept, lost):
             made.setdefault(draft.unit, []).extend(_lines(model, draft))
         if self.policy.same_as_parents:
             own = {draft.slot[:3] for draft in read}
@@ -234,7 +234,7 @@ class Reader:
                 self.report.note(Action.ADDED, Reason.FREE_ZERO, entry, draft.what, draft.literal)
                 yield draft
 
-    def _without_holes(self, entry: str, kept: list[Draft], lost: list[Draft]) -> Iterator[Draft]:
+    def _without_incomplete_bands(self, entry: str, kept: list[Draft], lost: list[Draft]) -> Iterator[Draft]:
         """Drops a price if a higher band of the same meter was rejected."""
         for draft in kept:
             above = [d for d in lost if d.slot == draft.slot and d.above > draft.above]

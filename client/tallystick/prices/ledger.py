@@ -32,7 +32,7 @@ from tallystick_ledger.records import NameKind, Price, ServedUsage
 
 BOOK_EXPONENT: Final = 9  # catalog prices are in nano-units
 SMALL_REQUEST: Final = 1_000  # tokens
-_STEPS_WITHIN_A_PER_CENT: Final = 50  # the rounding error is at most half a minor unit
+_MIN_MINOR_UNITS_PER_REQUEST: Final = 50  # the rounding error is at most half a minor unit
 _NO_CARD = CardId(NO_ID)
 _Key = TypeVar("_Key", bound=str | Meter)
 
@@ -210,11 +210,11 @@ def _check_step(card: Card, model: str, exponent: int) -> None:
     # Request costs in millionths of a nano-unit, as in `Charge.micro_nano`.
     costs = [min(usual) * SMALL_REQUEST] if usual else []
     costs += [line.price for line in lines if line.meter.group not in TOKENS and line.price % step]
-    if costs and min(costs) < _STEPS_WITHIN_A_PER_CENT * step:
+    if costs and min(costs) < _MIN_MINOR_UNITS_PER_REQUEST * step:
         enough = [
             decimals
             for decimals in range(exponent, BOOK_EXPONENT)
-            if min(costs) >= _STEPS_WITHIN_A_PER_CENT * power_of_ten(15 - decimals)
+            if min(costs) >= _MIN_MINOR_UNITS_PER_REQUEST * power_of_ten(15 - decimals)
         ]
         raise InvalidArgument(
             f"{exponent} decimals are too few for {model}: a small request costs less than "

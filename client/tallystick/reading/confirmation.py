@@ -212,7 +212,7 @@ class Confirmer:
             return (
                 verdict
                 if verdict is None or _explains(error, verdict)
-                else _doubted(verdict, stored)
+                else _as_unconfirmed(verdict, stored)
             )
         return None
 
@@ -360,7 +360,7 @@ def _explains(denied: AccessDenied, verdict: Verdict) -> bool:
     return all(result.code in _KEY_OVER for _, result in verdict.refusals)
 
 
-def _doubted(verdict: Verdict, stored: Sendable) -> Verdict:
+def _as_unconfirmed(verdict: Verdict, stored: Sendable) -> Verdict:
     """Converts an unconfirmed rejection to an `OutcomeUnknown` error."""
     error = verdict.error() if isinstance(verdict, Receipt) else verdict
     return verdict if error is None else unsettled(error, stored)

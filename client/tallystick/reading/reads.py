@@ -325,7 +325,7 @@ class Reader:
         """Returns the status of the node at `address`, or of the presumed leader."""
         sent = request.SerializeToString()
         if address is None:
-            answer, node = await self._ask_and_tell(GET_STATUS, sent, key, deadline_s)
+            answer, node = await self._request_with_retries(GET_STATUS, sent, key, deadline_s)
             return decode_status(answer, node.address)
         answer = await self.ask_once(address, GET_STATUS, request, key, deadline_s, patient=True)
         return decode_status(answer, address)
@@ -405,7 +405,7 @@ class Reader:
             ConnectionFailed, AccessDenied, ProtocolError: The read failed.
         """
         sent = request.SerializeToString()
-        answer, _ = await self._ask_and_tell(method, sent, key, deadline_s)
+        answer, _ = await self._request_with_retries(method, sent, key, deadline_s)
         return answer
 
     async def ask_node(
@@ -423,10 +423,10 @@ class Reader:
             AccessDenied, ProtocolError: The node rejected the request itself.
         """
         sent = request.SerializeToString()
-        answer, _ = await self._ask_and_tell(method, sent, key, deadline_s, address)
+        answer, _ = await self._request_with_retries(method, sent, key, deadline_s, address)
         return answer
 
-    async def _ask_and_tell(
+    async def _request_with_retries(
         self,
         method: ReadMethod[Answer],
         request: bytes,

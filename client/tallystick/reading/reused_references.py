@@ -91,11 +91,11 @@ class Uses:
         return [
             RepeatedReference(reference, tuple(uses[number] for number in sorted(uses)))
             for (_, _, reference), uses in self._found.items()
-            if len(uses) > 1 and _was_promised(uses.values())
+            if len(uses) > 1 and _has_unique_use(uses.values())
         ]
 
 
-def _was_promised(uses: Iterable[ReferenceUse]) -> bool:
+def _has_unique_use(uses: Iterable[ReferenceUse]) -> bool:
     return any(use.unique for use in uses)
 
 

@@ -390,7 +390,7 @@ class Holds(Resource):
             Capture, hold, billed, source, final, occurred_at_ns, usage, destination, delivered
         )
         work = self._connection.send(record, signer, deadline_s)
-        return await self._connection.finisher.see_through(work, f"Charging the hold {hold.hex()}")
+        return await self._connection.finisher.run_shielded(work, f"Charging the hold {hold.hex()}")
 
     async def capture_usage(
         self,
@@ -435,7 +435,7 @@ class Holds(Resource):
         work = self._capture_usage(
             hold, counted, (tier, region), said, quote, signer, deadline_s, final
         )
-        return await self._connection.finisher.see_through(work, f"Charging the hold {hold.hex()}")
+        return await self._connection.finisher.run_shielded(work, f"Charging the hold {hold.hex()}")
 
     async def _capture_usage(
         self,
@@ -491,7 +491,7 @@ class Holds(Resource):
         """
         hold = self._ids.plain(HoldId, hold)
         work = self._connection.send(build(Release, hold, reason), signer, deadline_s)
-        return await self._connection.finisher.see_through(work, f"Releasing the hold {hold.hex()}")
+        return await self._connection.finisher.run_shielded(work, f"Releasing the hold {hold.hex()}")
 
     async def get(
         self,

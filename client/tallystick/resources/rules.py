@@ -309,7 +309,7 @@ class Rules(Resource):
         give_up_at = loop.time() + _FOLLOW_WITHIN_S
         while True:
             state = await self()
-            if _are_all_there(state, self._membership(), lost):
+            if _all_accounted_for(state, self._membership(), lost):
                 state = replace(state, silent={})
             if not state.behind(version) or loop.time() > give_up_at:
                 return state
@@ -320,7 +320,7 @@ def _listed(raft_ids: Iterable[int]) -> str:
     return ", ".join(map(str, sorted(raft_ids)))
 
 
-def _are_all_there(state: RulesState, membership: Membership, lost: Collection[int]) -> bool:
+def _all_accounted_for(state: RulesState, membership: Membership, lost: Collection[int]) -> bool:
     """Whether every member either responded or is declared lost."""
     there = {node.raft_id for node in state.nodes}
     return membership.members.keys() <= there.union(lost)
@@ -339,7 +339,7 @@ def _problems(
                 f"Node {node.raft_id} ({node.address}) is responding, so it is not lost.",
                 advice="Install the newer release on it instead of leaving it out.",
             )
-    silent = {} if lost and _are_all_there(state, membership, lost) else state.silent
+    silent = {} if lost and _all_accounted_for(state, membership, lost) else state.silent
     for address, error in silent.items():
         yield ConnectionFailed(
             f"All nodes must support the new rules, but {address} could not be checked: "

@@ -165,7 +165,7 @@ def focus_row(
         "BillingPeriodEnd": _instant(month_end_ns),
         "BillingPeriodStart": _instant(month_start_ns),
         "ChargeCategory": "Usage",
-        "ChargeClass": "Correction" if _is_of_earlier(of, posting, month_start_ns) else None,
+        "ChargeClass": "Correction" if _corrects_earlier_period(of, posting, month_start_ns) else None,
         "ChargeDescription": f"{what} {by or posting.sequence}",
         "ChargeFrequency": "Usage-Based",
         "ChargePeriodEnd": _instant(start_ns + _NS_PER_S),
@@ -196,7 +196,7 @@ def focus_row(
     }
 
 
-def _is_of_earlier(of: Exported, posting: Posting, month_start_ns: int) -> bool:
+def _corrects_earlier_period(of: Exported, posting: Posting, month_start_ns: int) -> bool:
     """Whether a posting corrects a charge from an earlier billing period.
 
     FOCUS does not treat a refund within the same period as a correction, because no invoice has
@@ -230,7 +230,7 @@ def _by_day(
                 signer=b"",
                 reference=0,
                 # Only whether the cited charge was in an earlier month matters.
-                cited=0 if _is_of_earlier(of, charge, month_start_ns) else _LATEST,
+                cited=0 if _corrects_earlier_period(of, charge, month_start_ns) else _LATEST,
             )
             amount, count = sums.get(alike, (0, 0))
             sums[alike] = amount + charge.amount, count + 1

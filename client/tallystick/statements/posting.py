@@ -127,7 +127,7 @@ MOVE_NOTHING: Final = frozenset(
     | {Kind.CONT}
 )
 # Kinds whose fields are still needed: the usage time, the reference and the cited record.
-_TELLING: Final = frozenset(
+_WITH_METADATA: Final = frozenset(
     {Kind.CAPTURE, Kind.METER, Kind.REFUND, Kind.REPRICE, Kind.DISPUTE_ANSWER}
 )
 _Dated: TypeAlias = Capture | Meter | Refund | Reprice
@@ -310,7 +310,7 @@ def _executed(entry: HistoryRecord) -> Record | None:
     """Returns the entry's record if it took effect and is relevant to postings."""
     if not (entry.ok and entry.data):
         return None
-    if entry.kind in MOVE_NOTHING - _TELLING:
+    if entry.kind in MOVE_NOTHING - _WITH_METADATA:
         return None
     record = entry.record
     if record is None or isinstance(record, Raw):

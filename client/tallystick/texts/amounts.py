@@ -78,7 +78,7 @@ def parse_amount(
     shown = _shown(text)
     if len(plain) > _MAX_CHARACTERS:
         raise InvalidArgument(f"{shown} is too long for an amount: {len(plain):,} characters.")
-    _refuse_other_notations(plain, shown, exponents, example)
+    _reject_unsupported_notations(plain, shown, exponents, example)
     meanings = {each for each in _meanings(plain) if not each.symbol or each.symbol in exponents}
     if not meanings:
         raise _not_an_amount(plain, shown, exponents, example)
@@ -161,7 +161,7 @@ def _split(plain: str) -> Iterator[tuple[str, str]]:
         yield found[1].strip(), found[2]
 
 
-def _refuse_other_notations(
+def _reject_unsupported_notations(
     plain: str, shown: str, exponents: Mapping[str, int], example: str
 ) -> None:
     """Raises a specific error for negative, currency-sign and other unsupported forms."""

@@ -73,7 +73,7 @@ def parse_instant(text: str, zone: tzinfo = UTC) -> TimestampNs:
     except ValueError as error:
         raise InvalidArgument(f"Invalid date {text!r}: {error}.", advice=_ADVICE) from error
     if found["hour"] or found["clock"]:
-        _require_once(text.strip(), local, zone)
+        _require_unambiguous(text.strip(), local, zone)
     since = local - _EPOCH - _offset(local, zone)
     seconds = since.days * 86_400 + since.seconds
     if seconds < 0:
@@ -157,7 +157,7 @@ def _offset(local: datetime, zone: tzinfo, fold: int = 0) -> timedelta:
     return local.replace(tzinfo=zone, fold=fold).utcoffset() or timedelta()
 
 
-def _require_once(text: str, local: datetime, zone: tzinfo) -> None:
+def _require_unambiguous(text: str, local: datetime, zone: tzinfo) -> None:
     """Raises InvalidArgument if a clock change skips or repeats the local time."""
     before, after = _offset(local, zone), _offset(local, zone, fold=1)
     if before == after:

@@ -43,7 +43,7 @@ class BackgroundTasks:
         """Starts a tracked task, and logs any failure under the description `what`."""
         self.begin(work).add_done_callback(lambda done: _report(done, what))
 
-    async def see_through(self, work: Coroutine[Any, Any, _T], what: str) -> _T:
+    async def run_shielded(self, work: Coroutine[Any, Any, _T], what: str) -> _T:
         """Awaits `work`, which keeps running even if the caller is cancelled."""
         task = self.begin(work)
         try:

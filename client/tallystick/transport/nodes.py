@@ -309,9 +309,9 @@ class Node:
         try:
             async with asyncio.timeout(timeout_s):
                 while state is not grpc.ChannelConnectivity.READY:
-                    if state in _HOPELESS and not patient:
+                    if state in _FAILED_STATES and not patient:
                         raise self._not_connected("does not accept connections")
-                    patient = patient and state in _HOPELESS
+                    patient = patient and state in _FAILED_STATES
                     await channel.wait_for_state_change(state)
                     channel = self._channel  # another call may have replaced it
                     state = channel.get_state(try_to_connect=True)
@@ -333,7 +333,7 @@ def _is_silence(error: BaseException) -> bool:
 
 
 # States after a failed connection attempt. gRPC keeps retrying in the background.
-_HOPELESS: Final = (
+_FAILED_STATES: Final = (
     grpc.ChannelConnectivity.TRANSIENT_FAILURE,
     grpc.ChannelConnectivity.SHUTDOWN,
 )

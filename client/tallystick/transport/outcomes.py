@@ -75,7 +75,7 @@ class Lookup(Protocol):
 ELSEWHERE: Final = frozenset({Code.OVERLOADED, Code.NOT_LEADER, Code.UNAVAILABLE})
 FULL: Final = "the disks of the nodes are full"
 # Rejections that depend on the state or the clock at the time of the attempt.
-OF_THE_MOMENT: Final = frozenset({Code.ID_IN_FUTURE, Code.UNKNOWN_SIGNER, Code.TOO_LATE})
+STATE_DEPENDENT_CODES: Final = frozenset({Code.ID_IN_FUTURE, Code.UNKNOWN_SIGNER, Code.TOO_LATE})
 
 # A node that is merely busy requests a delay well below this.
 _LONG_WAIT_S: Final = 5.0
@@ -332,27 +332,27 @@ def _not_ordered(waiting: Waiting[Receipt], number: int, step: Step, *, storage_
         elif code == Code.NOT_LEADER:
             step.not_leader = True
         elif code == Code.OVERLOADED and not (waiting.doubt or storage_full):
-            _do_not_wait_in_vain(waiting, step)
+            _fail_if_retry_too_late(waiting, step)
     else:
-        _refused_for_good(waiting, code, step)
+        _handle_final_rejection(waiting, code, step)
 
 
-def _refused_for_good(waiting: Waiting[Receipt], code: Code, step: Step) -> None:
+def _handle_final_rejection(waiting: Waiting[Receipt], code: Code, step: Step) -> None:
     """Handles a rejection that a retry would not fix, confirming it if necessary."""
     error = refused(code, waiting.stored.envelope_id)
-    if waiting.doubt and code in OF_THE_MOMENT:
+    if waiting.doubt and code in STATE_DEPENDENT_CODES:
         waiting.refusal = code
         waiting.cause = code.meaning
         step.in_doubt.append((waiting, None))
     elif code == Code.TOO_LATE:
         step.in_doubt.append((waiting, error))
-    elif code not in OF_THE_MOMENT and is_broken(waiting.stored.envelope):
+    elif code not in STATE_DEPENDENT_CODES and is_broken(waiting.stored.envelope):
         waiting.fail(error)
     else:
         waiting.suspect(error, step)
 
 
-def _do_not_wait_in_vain(waiting: Waiting[Receipt], step: Step) -> None:
+def _fail_if_retry_too_late(waiting: Waiting[Receipt], step: Step) -> None:
     """Stops retrying early if a node's retry delay would pass the deadline."""
     wait_s = step.retry_after_s
     loop_s = asyncio.get_running_loop().time()

@@ -33,7 +33,7 @@ from tallystick.transport.nodes import Node, NodePool
 from tallystick.transport.outcomes import (
     ELSEWHERE,
     FULL,
-    OF_THE_MOMENT,
+    STATE_DEPENDENT_CODES,
     Lookup,
     Step,
     Waiting,
@@ -229,7 +229,7 @@ class SubmitStream(Delivery[MessageOutcome]):
         if not codes:
             return _broken(self._unanswered, "a node's response is malformed")
         again = codes & ELSEWHERE
-        if not again and not (sent.doubt and codes & OF_THE_MOMENT):
+        if not again and not (sent.doubt and codes & STATE_DEPENDENT_CODES):
             del self._unanswered[0]
             self._backoff.reset()  # this node works
             outcome = MessageOutcome(sent.stored.envelope, response.outcomes, response.results)

@@ -35,7 +35,7 @@ from tallystick_ledger.proofs.notes import Note
 from tallystick_ledger.proofs.receipts import FIRST_LINE, SignedReceipt
 from tallystick_node.admin.audit import Audited, Blocks, FileBlocks, NodeBlocks, audit
 from tallystick_node.backups.files import Backup, is_backup
-from tallystick_node.backups.gaps import Signed, signed_in, without_given_up
+from tallystick_node.backups.gaps import Signed, signed_in, split_discarded
 from tallystick_node.config import NodeConfig
 from tallystick_node.errors import NodeError
 from tallystick_node.launch import processor_count
@@ -250,7 +250,7 @@ def _audit(
     )
     history = history_of(trusted, among, given.members, source)
     kept = read_signed(files_of(trusted, among, given.signed, _origin_in_signed), history)
-    shown, given_up = without_given_up(kept, restorations)
+    shown, given_up = split_discarded(kept, restorations)
     roots = {each.size: each.root for each in restorations} | roots_of(shown)
     try:
         if is_backup(source) and (endorsed := Backup(source).signed(trusted)):

@@ -25,7 +25,7 @@ from tallystick_admin.cross_ledger_audit.reconcile import (
 from tallystick_ledger.ids import UnitId
 
 _T = TypeVar("_T", Payment, Paid)
-_MOST_LINES: Final = 20  # per list; a busy relayer has thousands of payments in progress
+_MAX_LISTED: Final = 20  # per list; a busy relayer has thousands of payments in progress
 _ALWAYS_SHOWN: Final = (Verdict.ARRIVED, Verdict.CAME_BACK, Verdict.UNDER_WAY)
 
 
@@ -53,7 +53,7 @@ def print_crossings(
         _heading(f"Ledger {letter}: {name}", is_first=letter == "A")
         report.print(as_json=False)
     for direction, here, there in zip(directions, "AB", "BA", strict=True):
-        _Words(direction, here, there).print()
+        _DirectionPrinter(direction, here, there).print()
     typer.echo()
     Report({}, _summary(directions)).print(as_json=False)
 
@@ -90,7 +90,7 @@ def _summary(directions: Sequence[Direction]) -> str:
     return " ".join(said)
 
 
-class _Words:
+class _DirectionPrinter:
     """Formats the cross-ledger payments of one direction as text.
 
     `here` and `there` are the letters that label the source and destination ledgers.
@@ -120,10 +120,10 @@ class _Words:
     def _list(self, title: str, items: Sequence[_T], line: Callable[[_T], str]) -> None:
         if items:
             _heading(f"{self._here} to {self._there}. {title}:")
-            rows = [(_hold(each), line(each)) for each in items[:_MOST_LINES]]
+            rows = [(_hold(each), line(each)) for each in items[:_MAX_LISTED]]
             Table(("hold", "what"), rows).print()
-        if len(items) > _MOST_LINES:
-            typer.echo(f"and {len(items) - _MOST_LINES:,} more; --json lists all")
+        if len(items) > _MAX_LISTED:
+            typer.echo(f"and {len(items) - _MAX_LISTED:,} more; --json lists all")
 
     def _rows(self, agent: RelayerAccount) -> Iterator[tuple[str, ...]]:
         totals = {"sent": agent.sent} | {

@@ -240,7 +240,7 @@ def make_keys(
 
     The keys go to `identity/` in `directory`. `operation` is INVITE for a new node, or else CHANGE.
     """
-    credentials = pki.ask_for_certificate(
+    credentials = pki.create_certificate_request(
         file.raft_id, authorities=file.authorities, now_ns=time.time_ns()
     )
     keys = directory / IDENTITY_DIRECTORY

@@ -86,7 +86,7 @@ def recover(
         with command_errors(directory):
             config = NodeConfig.load(directory if (directory / "node.toml").exists() else copy)
             operator = _operator(layout, key)
-            work = _come_back(directory, copy, config, frozenset(lost or ()), operator)
+            work = _recover_node(directory, copy, config, frozenset(lost or ()), operator)
             missing = asyncio.run(work)
             if missing:
                 _await_operators(directory / RECOVERY_FILE, missing).print(as_json=as_json)
@@ -144,7 +144,7 @@ def approve(
     ).print(as_json=as_json)
 
 
-async def _come_back(
+async def _recover_node(
     directory: Path,
     copy: Path,
     config: NodeConfig,

@@ -40,7 +40,7 @@ from tallystick_node.admin.audit import Audited, FileBlocks, audit
 from tallystick_node.admin.key_backup import keep_of, put_back
 from tallystick_node.backups.files import Backup
 from tallystick_node.backups.final_backup import add_all, sign_for_all
-from tallystick_node.backups.gaps import Signed, missing, without_given_up
+from tallystick_node.backups.gaps import Signed, missing, split_discarded
 from tallystick_node.backups.restore import check_directory, make_node
 from tallystick_node.config import NodeConfig
 from tallystick_node.errors import NodeError
@@ -117,7 +117,7 @@ def restore(
         notes = _standing(found)
         before = [each for each in _texts(notes) if each.size < found.contents.tree.size]
         history = find_history(trusted, members, directory)
-        shown, _ = without_given_up(read_signed(signed or (), history), before)
+        shown, _ = split_discarded(read_signed(signed or (), history), before)
         audited = _check(found, trusted, shown)
         lost = missing(found.contents.tree.size, shown)
         data, facts = _survey(found, lost)
@@ -298,11 +298,11 @@ def _operator(
     operator = read_key_file(path).key
     if operator.public_key not in operators:
         raise InvalidArgument(f"{path} is not an operator key of this ledger, or it was revoked.")
-    _require_dead(found, operator, options.profile)
+    _require_ledger_down(found, operator, options.profile)
     return lambda text: restoration.sign(text, found.genesis, operator)
 
 
-def _require_dead(found: Backup, key: SigningKey, profile: Path | None) -> None:
+def _require_ledger_down(found: Backup, key: SigningKey, profile: Path | None) -> None:
     """Raises `InvalidArgument` if a majority of the ledger's nodes is still running."""
     try:
         with Client.from_profile(profile, key=Signer(key, PrincipalId(NO_ID))) as client:

@@ -33,7 +33,7 @@ from tallystick_ledger.records import Transfer
 from tallystick_ledger.state_rows import HoldStatus
 
 # Hold IDs are hashes. A reference below this value is just a user's counter.
-_LEAST_HOLD_REFERENCE: Final = 1 << 64
+_MIN_HOLD_REFERENCE: Final = 1 << 64
 
 
 class Verdict(Enum):
@@ -272,7 +272,7 @@ class _Comparison:
             if filed.sequence <= oldest or filed.hold in self._here.holds:
                 continue
             transfer = Transfer.decode(filed.record)
-            if transfer.unique and transfer.reference >= _LEAST_HOLD_REFERENCE:
+            if transfer.unique and transfer.reference >= _MIN_HOLD_REFERENCE:
                 paid = self._paid(filed, transfer)
                 if 0 < newest[paid.owner] < paid.sequence and not paid.is_mark:
                     yield paid

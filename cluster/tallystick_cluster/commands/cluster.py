@@ -27,7 +27,7 @@ from tallystick_cluster.genesis_terms import DAY_NS, DEFAULT_REFERENCE_DAYS, Ter
 from tallystick_cluster.layout import CLUSTER_FILE, ClusterLayout, create_cluster
 from tallystick_cluster.membership import add_node, remove_node, replace_node
 from tallystick_cluster.node_status import STATUS_TIMEOUT_S
-from tallystick_cluster.ports import leave_taken_ports
+from tallystick_cluster.ports import reassign_taken_ports
 from tallystick_cluster.rolling import CATCH_UP_TIMEOUT_S, restart_nodes
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.genesis import Genesis
@@ -89,7 +89,7 @@ def up(
             days_there = genesis.reference_window_ns / DAY_NS
             _require_same(where, "--reference-days", reference_days, days_there)
             _require_same(where, "--rules", rules, genesis.rules_version)
-            if moved := leave_taken_ports(layout):
+            if moved := reassign_taken_ports(layout):
                 layout = ClusterLayout.open(where)
         else:
             days = reference_days or DEFAULT_REFERENCE_DAYS

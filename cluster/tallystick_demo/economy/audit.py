@@ -75,7 +75,7 @@ class Found:
 
 
 @dataclass(frozen=True, slots=True)
-class Ledgered:
+class MatchedCharges:
     """The charges that were matched to jobs, and any mismatches found."""
 
     charged: tuple[Charged, ...]
@@ -85,7 +85,7 @@ class Ledgered:
 # Causes of the postings that create a hold. PIN is used when grants fund part of it.
 PINNING: Final = frozenset({Kind.RESERVE.name, Cause.PIN.name})
 NOBODY: Final = AccountId(bytes(16))
-NOTHING_READ: Final = Ledgered((), ())
+NOTHING_READ: Final = MatchedCharges((), ())
 
 
 def rounded(amount: Fraction) -> int:
@@ -104,7 +104,7 @@ def book_price(stage: Stage, job: Job, version: Version, at_ns: int) -> Fraction
     return stage.books.card(version.prices, version.date_ns).price(job.usage, served).exact
 
 
-def read_holds(stage: Stage, closing: Closing) -> Ledgered:
+def read_holds(stage: Stage, closing: Closing) -> MatchedCharges:
     """Matches the holds and captures in the ledger to the jobs paid by hold."""
     found: dict[int, Found] = {}
     problems: list[str] = []
@@ -121,7 +121,7 @@ def read_holds(stage: Stage, closing: Closing) -> Ledgered:
     return _ledgered(stage, stage.plan.paid_by(Way.HOLD), found, problems)
 
 
-def read_metered(stage: Stage, closing: Closing, without: Collection[int]) -> Ledgered:
+def read_metered(stage: Stage, closing: Closing, without: Collection[int]) -> MatchedCharges:
     """Matches METER postings to the metered jobs, except the numbers in `without`."""
     found: dict[int, Found] = {}
     problems: list[str] = []
@@ -140,7 +140,7 @@ def read_metered(stage: Stage, closing: Closing, without: Collection[int]) -> Le
 
 def _ledgered(
     stage: Stage, jobs: Sequence[Job], found: dict[int, Found], problems: list[str]
-) -> Ledgered:
+) -> MatchedCharges:
     """Matches charges to jobs by reference and reports missing or extra charges."""
     versions = stage.tariffs.by_id
     charged = []
@@ -158,7 +158,7 @@ def _ledgered(
         should_be = book_price(stage, job, version, one.at_ns)
         charged.append(Charged(job, one.amount, should_be, one.at_ns, version))
     problems += [f"unexpected charge for unplanned request {number}" for number in found]
-    return Ledgered(tuple(charged), tuple(problems))
+    return MatchedCharges(tuple(charged), tuple(problems))
 
 
 def _captures(stage: Stage, closing: Closing) -> dict[bytes, tuple[AccountId, bytes, int]]:

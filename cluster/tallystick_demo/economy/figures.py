@@ -175,7 +175,7 @@ def _party(name: str, accounts: Sequence[AccountId], closing: Closing) -> PartyF
     statements = [closing.statements[account] for account in accounts]
     moved = [each.movements.change for each in statements]
 
-    def on_word_of(authority: Authority) -> int:
+    def credits_authorized_by(authority: Authority) -> int:
         flows = [each.flows["authority"].get(authority.value) for each in statements]
         changes = [flow.change for flow in flows if flow is not None]
         return sum(each.credits_posted for each in changes)
@@ -186,8 +186,8 @@ def _party(name: str, accounts: Sequence[AccountId], closing: Closing) -> PartyF
         sum(each.credits_posted for each in moved),
         sum(each.debits_posted for each in moved),
         sum(each.closing.balance for each in statements),
-        on_word_of(Authority.PAYEE),
-        on_word_of(Authority.PAYER),
+        credits_authorized_by(Authority.PAYEE),
+        credits_authorized_by(Authority.PAYER),
         sum(
             each.flows["cause"][cause.name].change.debits_posted
             for each in statements

@@ -50,7 +50,7 @@ class Metered(Act):
     refused_after: str = ""
     signers: dict[int, tuple[Signer, ...]] = field(default_factory=dict)
     refused: dict[int, errors.LimitExceeded] = field(default_factory=dict)
-    metered: audit.Ledgered = audit.NOTHING_READ
+    metered: audit.MatchedCharges = audit.NOTHING_READ
     _mandate: MandateId = NO_MANDATE
 
     async def prepare(self, stage: Stage) -> None:

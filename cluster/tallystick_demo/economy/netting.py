@@ -37,7 +37,7 @@ from tallystick_ledger.results import Cause
 SYMBOL: Final = "USD-NET"
 BROKER: Final = "broker"
 # Every nth request is forwarded, and every mth is forwarded by the broker.
-PASSED_ON_EVERY: Final = 4
+FORWARD_EVERY: Final = 4
 BY_BROKER_EVERY: Final = 40
 BOOK_EVERY_MS: Final = DAY_MS // 4
 NO_UNIT: Final = UnitId(bytes(16))
@@ -302,11 +302,11 @@ def passed_on(jobs: tuple[Job, ...]) -> list[Debt]:
             offers.append(offer)
     debts = []
     for job in jobs:
-        if job.arrival.trace is not Trace.AZURE or job.number % PASSED_ON_EVERY:
+        if job.arrival.trace is not Trace.AZURE or job.number % FORWARD_EVERY:
             continue
         by_broker = job.number % BY_BROKER_EVERY == 0
         others = [each for each in offers if by_broker or each.provider != job.offer.provider]
-        to = others[job.number // PASSED_ON_EVERY % len(others)]
+        to = others[job.number // FORWARD_EVERY % len(others)]
         debtor = BROKER if by_broker else job.offer.provider
         debts.append(Debt(replace(job, offer=to), debtor, to.provider))
     return debts

@@ -29,7 +29,7 @@ DAY_MS: Final = 86_400_000
 # Consumers get their roles in descending order of weight.
 COMPANIES: Final = 9
 AGENTS: Final = 3
-REGULARS: Final = 3
+FREQUENT_SIGNERS: Final = 3
 METERED_MODEL: Final = "gpt-5-mini"
 # Providers truncate responses at this length. The longest in the traces has 2,000 tokens.
 MAX_OUTPUT_TOKENS: Final = 2_048
@@ -163,7 +163,7 @@ def make_plan(arrivals: Sequence[Arrival], weights: Sequence[ClientWeight], *, s
 
 
 def _way(offer: Offer, consumer: int) -> Way:
-    if offer.trace is Trace.MOONCAKE and consumer < REGULARS:
+    if offer.trace is Trace.MOONCAKE and consumer < FREQUENT_SIGNERS:
         return Way.CHANNEL
     if offer.model == METERED_MODEL and consumer <= COMPANIES:
         return Way.METER

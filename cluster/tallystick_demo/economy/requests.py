@@ -65,7 +65,7 @@ class Requests(Act):
     tried_again: Counter[str] = field(default_factory=Counter)
     lag_s: float = 0.0
     elapsed_s: float = 0.0
-    held: audit.Ledgered = audit.NOTHING_READ
+    held: audit.MatchedCharges = audit.NOTHING_READ
     _past: PastCaptures = field(default_factory=PastCaptures)
 
     async def day(self, stage: Stage) -> None:

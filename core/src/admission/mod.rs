@@ -14,13 +14,13 @@
 //! Results apply only to *this attempt*. Two envelopes with the same ID in one call are both
 //! accepted, and the kernel marks the second `DUPLICATE` when it is applied.
 
+mod prechecks;
 #[cfg(feature = "python")]
 mod python;
-mod screen;
 
+pub use prechecks::{AdmissionState, Seen, Signer};
 #[cfg(feature = "python")]
 pub use python::{register, PyAdmission};
-pub use screen::{AdmissionState, Seen, Signer};
 
 use hashbrown::HashMap;
 
@@ -31,7 +31,7 @@ use crate::format::{
 };
 use crate::kernel::extra_work;
 use crate::verify::{verify_envelopes, InForce};
-use screen::Screen;
+use prechecks::Screen;
 
 /// One envelope's position in its message and its admission result.
 #[derive(Debug, Clone)]

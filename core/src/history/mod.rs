@@ -1,7 +1,7 @@
 //! The history index, which finds the records that involve an account.
 //!
 //! A *posting* (account, sequence number, tag) says that a record involves an account. The kernel
-//! collects postings as it applies blocks (`kernel/state/gather.rs`), in *chunks* of a few hundred
+//! collects postings as it applies blocks (`kernel/state/history_collector.rs`), in *chunks* of a few hundred
 //! thousand records. Each chunk is packed into a *run* of pages, sorted by account and then by
 //! sequence number. Adjacent runs are merged, so that a rarely used account spans few pages even in
 //! a long ledger. Runs depend only on the log and the chunk size.
@@ -16,7 +16,7 @@
 //! | `extract` | extracting records and their CONTs from a block |
 
 mod chunk;
-mod cut;
+mod extract;
 mod merge;
 mod pack;
 mod page;
@@ -28,7 +28,7 @@ pub mod tag;
 mod tests;
 
 pub use chunk::{posting, search_postings, Chunk, MAX_CHUNK_RECORDS};
-pub use cut::{cut_conts, cut_records, CutError, CUT_BYTES};
+pub use extract::{cut_conts, cut_records, ExtractError, EXTRACTED_RECORD_BYTES};
 pub use merge::{Merge, MergeStep};
 pub use pack::{Packer, Page};
 pub use page::{PageError, PageView};

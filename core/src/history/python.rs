@@ -225,7 +225,7 @@ impl PyMerge {
 
 #[pyfunction]
 #[pyo3(name = "cut_records")]
-fn py_cut_records<'py>(
+fn py_extract_records<'py>(
     py: Python<'py>,
     block: PyBackedBytes,
     sequences: PyBackedBytes,
@@ -238,7 +238,7 @@ fn py_cut_records<'py>(
 
 #[pyfunction]
 #[pyo3(name = "cut_conts")]
-fn py_cut_conts<'py>(
+fn py_extract_conts<'py>(
     py: Python<'py>,
     block: PyBackedBytes,
     sequences: PyBackedBytes,
@@ -260,7 +260,7 @@ pub fn register(m: &Bound<'_, PyModule>) -> PyResult<()> {
     m.add_class::<PyChunk>()?;
     m.add_class::<PySearch>()?;
     m.add_class::<PyMerge>()?;
-    m.add_function(wrap_pyfunction!(py_cut_records, m)?)?;
-    m.add_function(wrap_pyfunction!(py_cut_conts, m)?)?;
+    m.add_function(wrap_pyfunction!(py_extract_records, m)?)?;
+    m.add_function(wrap_pyfunction!(py_extract_conts, m)?)?;
     m.add_function(wrap_pyfunction!(history_tag_of_kind, m)?)
 }

@@ -26,14 +26,14 @@ mod state;
 
 pub use read::checkpoint::{checkpoint_info, CheckpointError, CheckpointInfo};
 pub use read::history::HistoryGap;
-pub use read::market::CardList;
 pub use read::netting::NettingView;
 #[cfg(feature = "python")]
 pub use read::python::register;
 pub use read::query::KernelStatus;
+pub use read::rate_cards::CardList;
 pub use read::rows::{List, Page, Sight};
 pub use rows::Slot;
 pub use rules::apply::{Applied, BlockError, EnvelopeOutcome};
 pub use rules::citation::{cited_sequences, extra_work};
 pub use rules::kernel::Kernel;
-pub use rules::voucher::{CheckedVouchers, VoucherBatch};
+pub use rules::voucher_batch::{CheckedVouchers, VoucherBatch};

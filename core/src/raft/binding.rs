@@ -16,8 +16,10 @@ use raft::eraftpb::{Entry, Message};
 use super::engine::RaftEngine;
 use super::frame::{decode, encode_into, encoded_len, is_bulk};
 use super::limits::{FETCH_BYTES, MAX_FRAME_BYTES, MAX_PAYLOAD_BYTES, MAX_READ_CONTEXT_BYTES};
+use super::python_types::{
+    frame_error, refused, PyPeerProgress, PyReady, PyStatus, RaftMessageType,
+};
 use super::setup::{Refusal, Setup};
-use super::views::{frame_error, refused, PyPeerProgress, PyReady, PyStatus, RaftMessageType};
 
 type PyEntry<'py> = (u64, u64, Bound<'py, PyBytes>);
 

@@ -13,7 +13,7 @@
 //!
 //! `ready` moves the entries to the in-memory tail (`advance_append_async`), so any number of
 //! Readies can wait for the disk at once. If a later write overwrites an earlier one,
-//! [`super::writes`] decides what `on_persist` may report.
+//! [`super::pending_writes`] decides what `on_persist` may report.
 //!
 //! **Election timeouts** are drawn from the caller's seed at each term or role change, replacing
 //! raft-rs's random ones, so the same inputs always give the same run.
@@ -25,13 +25,13 @@ use raft::eraftpb::{ConfState, Entry, HardState, Message, MessageType};
 use raft::{RawNode, StateRole};
 use slog::{o, Discard, Logger};
 
-use super::admit::{admit, Verdict};
 use super::frame::FrameError;
 use super::limits::*;
-use super::reads::ReadContexts;
+use super::message_checks::{admit, Verdict};
+use super::pending_writes::Writes;
+use super::read_contexts::ReadContexts;
 use super::setup::{invalid, Refusal, Setup};
 use super::store::LogStore;
-use super::writes::Writes;
 
 /// A batch of Raft output: state to persist, messages to send, entries to apply.
 #[derive(Debug)]
@@ -359,11 +359,11 @@ impl RaftEngine {
             entries,
         };
         self.raw.advance_append_async(from_raft);
-        self.note_handed_out(&ready);
+        self.track_ready(&ready);
         Some(ready)
     }
 
-    fn note_handed_out(&mut self, ready: &Ready) {
+    fn track_ready(&mut self, ready: &Ready) {
         self.ready_number = ready.number;
         if let (Some(first), Some(last)) = (ready.entries.first(), ready.entries.last()) {
             self.writes.begin(ready.number, first.index, last.index);

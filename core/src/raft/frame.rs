@@ -30,7 +30,7 @@
 //!
 //! Decoded payloads are slices of the received [`Bytes`], not copies. Any input yields a message or
 //! a [`FrameError`], never a panic. Decoding runs all stateless checks, including that peers may
-//! send the message type. [`super::admit`] runs the checks that need the node's state.
+//! send the message type. [`super::message_checks`] runs the checks that need the node's state.
 
 use bytes::Bytes;
 use raft::eraftpb::{Entry, EntryType, Message, MessageType};

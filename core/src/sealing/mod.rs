@@ -3,10 +3,10 @@
 //! Clients sign thousands of one-record envelopes per second. Assembling them in Python would add
 //! twice the cost of the signature.
 
-pub mod ahead;
 mod key;
 #[cfg(feature = "python")]
 mod python;
+pub mod signing_thread;
 
 pub use key::Key;
 #[cfg(feature = "python")]

@@ -7,7 +7,7 @@ use pyo3::prelude::*;
 use pyo3::pybacked::PyBackedBytes;
 use pyo3::types::PyBytes;
 
-use super::ahead::{Batch, Helper, Order};
+use super::signing_thread::{Batch, Helper, Order};
 use super::{Key, Sealed, Terms};
 use crate::threads::run_tasks;
 use crate::verify::exactly;

@@ -74,18 +74,18 @@ pub fn leaf_hashes(data: &[u8], leaf_bytes: usize) -> Vec<Hash32> {
     if data.len() <= FEW * leaf_bytes {
         return data.chunks_exact(leaf_bytes).map(leaf_hash).collect();
     }
-    side_by_side(LEAF_PREFIX, data, leaf_bytes)
+    hash_in_lanes(LEAF_PREFIX, data, leaf_bytes)
 }
 
 /// Returns the unprefixed SHA-256 hash of each `message_bytes` chunk of `data`.
-pub fn plain_hashes(data: &[u8], message_bytes: usize) -> Vec<Hash32> {
+pub fn unprefixed_hashes(data: &[u8], message_bytes: usize) -> Vec<Hash32> {
     if data.len() <= FEW * message_bytes {
         return data.chunks_exact(message_bytes).map(sha256).collect();
     }
-    side_by_side(&[], data, message_bytes)
+    hash_in_lanes(&[], data, message_bytes)
 }
 
-fn side_by_side(prefix: &[u8], data: &[u8], data_bytes: usize) -> Vec<Hash32> {
+fn hash_in_lanes(prefix: &[u8], data: &[u8], data_bytes: usize) -> Vec<Hash32> {
     let mut padded = Padded::new(Hasher::fastest(), prefix, data_bytes);
     let mut hashes = Vec::with_capacity(data.len() / data_bytes);
     for group in data.chunks(LANES * data_bytes) {

@@ -10,8 +10,8 @@
 
 mod frontier;
 mod hash;
+mod inclusion_proof;
 mod lanes;
-mod path;
 #[cfg(feature = "python")]
 mod python;
 mod stack;
@@ -19,8 +19,8 @@ mod stack;
 mod tests;
 
 pub use frontier::{Frontier, Subtree};
-pub use hash::{empty_root, leaf_hash, leaf_hashes, node_hash, plain_hashes};
-pub use path::{inclusion_paths, verify_inclusion};
+pub use hash::{empty_root, leaf_hash, leaf_hashes, node_hash, unprefixed_hashes};
+pub use inclusion_proof::{inclusion_paths, verify_inclusion};
 #[cfg(feature = "python")]
 pub use python::register;
 pub use stack::LeafStack;
@@ -45,7 +45,7 @@ pub fn root(data: &[u8], leaf_bytes: usize) -> Hash32 {
 }
 
 /// Returns the Merkle root of `data`, whose last leaf may be shorter.
-pub fn root_of_cut(data: &[u8], leaf_bytes: usize) -> Hash32 {
+pub fn root_of_chunks(data: &[u8], leaf_bytes: usize) -> Hash32 {
     let mut hashes = leaf_hashes(data, leaf_bytes);
     let tail = data.chunks_exact(leaf_bytes).remainder();
     if !tail.is_empty() {

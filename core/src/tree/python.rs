@@ -94,7 +94,7 @@ fn tree_root_of_cut<'py>(
     leaf_bytes: usize,
 ) -> PyResult<Bound<'py, PyBytes>> {
     check_leaves(&[], leaf_bytes)?;
-    let root = py.detach(|| super::root_of_cut(&data, leaf_bytes));
+    let root = py.detach(|| super::root_of_chunks(&data, leaf_bytes));
     Ok(PyBytes::new(py, &root))
 }
 

@@ -127,7 +127,7 @@ fn leaves_hash_alike_alone_and_among_others() {
         }
         let plain: Vec<_> = data.chunks(leaf_bytes).map(sha256).collect();
         for count in [0, 1, 4, 5, 300] {
-            let hashes = plain_hashes(&data[..count * leaf_bytes], leaf_bytes);
+            let hashes = unprefixed_hashes(&data[..count * leaf_bytes], leaf_bytes);
             assert_eq!(hashes, plain[..count]);
         }
     }
@@ -200,7 +200,7 @@ fn cut_data_ends_with_a_shorter_leaf() {
     ] {
         let leaves: Vec<&[u8]> = data[..end].chunks(64).collect();
         assert_eq!(
-            root_of_cut(&data[..end], 64),
+            root_of_chunks(&data[..end], 64),
             by_definition(&leaves),
             "{end}"
         );

@@ -42,7 +42,7 @@ const SEARCH_PARTS: usize = 16;
 /// Minimum size of a split batch. It costs about as much as three single checks.
 const MIN_PART_ITEMS: usize = 8;
 /// A failed batch of at most this size is verified one signature at a time.
-const SINGLES_AT_MOST: usize = 16;
+const MAX_SINGLE_CHECKS: usize = 16;
 
 /// A signature to verify. The signed message is `prefix ‖ body`.
 #[derive(Debug, Clone, Copy)]
@@ -224,7 +224,7 @@ impl Search<'_> {
             }
             return true;
         }
-        if group.len() <= SINGLES_AT_MOST {
+        if group.len() <= MAX_SINGLE_CHECKS {
             return self.judge_singles(group);
         }
         let size = group.len().div_ceil(SEARCH_PARTS).max(MIN_PART_ITEMS);

@@ -5,7 +5,7 @@
 use super::envelopes::verify_envelopes;
 use super::InForce;
 use crate::format::limits::ID_FUTURE_TOLERANCE_NS;
-use crate::format::{check_grid_shape, BlockView, Code, EnvelopeView, Hash32, Refusal};
+use crate::format::{check_record_structure, BlockView, Code, EnvelopeView, Hash32, Refusal};
 
 /// The ledger settings and log position that a block is checked against.
 #[derive(Debug, Clone, Copy)]
@@ -73,7 +73,7 @@ pub fn check_block(
     }
     let envelopes: Vec<EnvelopeView<'_>> = view.envelopes().map(|entry| entry.view).collect();
     for (index, envelope) in envelopes.iter().enumerate() {
-        check_grid_shape(*envelope).map_err(|refusal| at_envelope(index, refusal))?;
+        check_record_structure(*envelope).map_err(|refusal| at_envelope(index, refusal))?;
     }
     for (index, envelope) in envelopes.iter().enumerate() {
         check_times(*envelope, context, header.timestamp_ns())

@@ -13,7 +13,7 @@ use rand_core::RngCore;
 
 use super::batch::{verify_batch, Item, Lane, Seed};
 use super::key::point_of;
-use super::order::have_prime_order;
+use super::subgroup_check::have_prime_order;
 use crate::format::limits::{ENVELOPE_PREFIX, RECORD_BYTES};
 use crate::format::{cont_hash, Code, EnvelopeView, Hash32, Heads, Possession, Refusal};
 use crate::threads::run_tasks;

@@ -10,12 +10,12 @@ mod block;
 mod envelopes;
 mod key;
 mod keycache;
-mod order;
 #[cfg(feature = "python")]
 mod python;
-mod single;
+mod subgroup_check;
 mod upgrade;
 mod vouchers;
+mod zip215;
 
 pub use batch::{verify_batch, verify_strict, Item, Lane, Seed};
 pub use block::{check_block, BlockContext, CheckedBlock};
@@ -25,6 +25,6 @@ pub use key::{key_is_acceptable, point_is_canonical};
 pub(crate) use python::exactly;
 #[cfg(feature = "python")]
 pub use python::register;
-pub use single::verify_zip215;
 pub use upgrade::InForce;
 pub use vouchers::{verify_voucher, verify_vouchers, KeyedVoucher};
+pub use zip215::verify_zip215;

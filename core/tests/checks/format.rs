@@ -1,7 +1,7 @@
 use proptest::prelude::*;
 use tallystick_core::format::limits::*;
 use tallystick_core::format::{
-    check_grid_shape, kind, object_id, BlockView, Code, EnvelopeView, Genesis, Heads, ZERO_ID,
+    check_record_structure, kind, object_id, BlockView, Code, EnvelopeView, Genesis, Heads, ZERO_ID,
 };
 
 use crate::support::*;
@@ -180,7 +180,7 @@ fn id_time_is_checked_at_its_edges() {
 fn the_grid_is_checked() {
     let check = |records: &[u8]| {
         let bytes = Draft::new(1, records.to_vec()).seal(&signing_key(0));
-        let result = check_grid_shape(EnvelopeView::parse(&bytes).unwrap());
+        let result = check_record_structure(EnvelopeView::parse(&bytes).unwrap());
         result.map_err(|refusal| refusal.code)
     };
     let malformed = Err(Code::Malformed);
@@ -246,7 +246,7 @@ proptest! {
         let _ = Genesis::parse(&bytes);
         let _ = BlockView::parse(&bytes);
         if let Ok(view) = EnvelopeView::frame(&bytes) {
-            let _ = (view.check_shape(), check_grid_shape(view), view.check_binding(&[0; 32], 1));
+            let _ = (view.check_shape(), check_record_structure(view), view.check_binding(&[0; 32], 1));
             prop_assert!(Heads::new(view).count() <= view.record_count() as usize);
         }
     }

@@ -2,7 +2,9 @@
 
 use tallystick_core::format::limits::RECORD_BYTES;
 use tallystick_core::format::{kind, Code, Id16};
-use tallystick_core::history::{cut_conts, cut_records, tag, Accept, CutError, Search, CUT_BYTES};
+use tallystick_core::history::{
+    cut_conts, cut_records, tag, Accept, ExtractError, Search, EXTRACTED_RECORD_BYTES,
+};
 
 use crate::ledger::*;
 use crate::support::{block, name_with_conts, signing_key, transfers, Draft, SECOND_NS};
@@ -262,21 +264,24 @@ fn records_are_cut_out_of_a_block() {
     let two = ledger.envelope(&bob.key, &[pay(3), pay(4), pay(5)]);
     let block = ledger.block(&[one.clone(), two.clone()]);
     let cut = cut_records(&block, &[first + 4, first, first + 2]).expect("all are there");
-    let place = |at: usize| cut[at * CUT_BYTES..][..8].to_vec();
+    let place = |at: usize| cut[at * EXTRACTED_RECORD_BYTES..][..8].to_vec();
     assert_eq!(place(0), [1, 0, 0, 0, 2, 0, 0, 0]);
     assert_eq!(place(1), [0; 8]);
     assert_eq!(place(2), [1, 0, 0, 0, 0, 0, 0, 0]);
-    let last = &cut[..CUT_BYTES];
+    let last = &cut[..EXTRACTED_RECORD_BYTES];
     assert_eq!(last[8..16], (first + 2).to_le_bytes());
     assert_eq!(last[16..32], two.id);
     assert_eq!(last[32..64], bob.key);
     assert_eq!(last[64..], two.records[2 * RECORD_BYTES..]);
     assert_eq!(
         cut_records(&block, &[first + 5]),
-        Err(CutError::Outside(first + 5))
+        Err(ExtractError::Outside(first + 5))
     );
-    assert_eq!(cut_records(&block, &[0]), Err(CutError::Outside(0)));
-    assert!(matches!(cut_records(b"", &[1]), Err(CutError::NoBlock(_))));
+    assert_eq!(cut_records(&block, &[0]), Err(ExtractError::Outside(0)));
+    assert!(matches!(
+        cut_records(b"", &[1]),
+        Err(ExtractError::NoBlock(_))
+    ));
     assert_eq!(tag::of_kind(kind::TICK), 63);
 }
 
@@ -298,11 +303,14 @@ fn conts_are_cut_out_of_a_block() {
     assert_eq!(cut(&[6, 1, 2, 5]), [records(5..6), records(1..3)].concat());
     assert_eq!(cut(&[1, 5]), []);
     assert_eq!(cut(&[3]), []); // a CONT has no CONTs
-    assert_eq!(cut_conts(&whole, &[8]), Err(CutError::Outside(8)));
-    assert!(matches!(cut_conts(b"", &[1]), Err(CutError::NoBlock(_))));
+    assert_eq!(cut_conts(&whole, &[8]), Err(ExtractError::Outside(8)));
+    assert!(matches!(
+        cut_conts(b"", &[1]),
+        Err(ExtractError::NoBlock(_))
+    ));
     // In an admitted block, a head's CONTs never extend past its envelope.
     let torn = both(&names[..names.len() - RECORD_BYTES]);
-    assert_eq!(cut_conts(&torn, &[2, 6]), Err(CutError::NoConts(6)));
+    assert_eq!(cut_conts(&torn, &[2, 6]), Err(ExtractError::NoConts(6)));
 }
 
 #[test]

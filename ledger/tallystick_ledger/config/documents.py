@@ -19,7 +19,7 @@ from tallystick_ledger.errors import SavedTextError
 Keys = tuple[str | int, ...]
 
 _QUOTES: Final = dict.fromkeys("“”„‟″«»", '"') | dict.fromkeys("‘’‚‛′`´", "'")  # noqa: RUF001
-_NOT_TWICE: Final = "duplicate key; keep only one"
+_DUPLICATE_KEY: Final = "duplicate key; keep only one"
 _NO_BACKSLASH: Final = "invalid escape; write \\\\ for a backslash, or / in paths"
 _JSON_REASONS: Final = {
     "Expecting value": "missing or invalid value; strings need double quotes",
@@ -43,7 +43,7 @@ _TOML_REASONS: Final = {
     "Unterminated string": "missing closing quote for a string",
     "Unclosed array": "missing closing ] for a list",
     "Unclosed inline table": "missing closing } for an inline table",
-    "Cannot overwrite a value": _NOT_TWICE,
+    "Cannot overwrite a value": _DUPLICATE_KEY,
 }
 _TOML_PLACE: Final = re.compile(r"(.*) \(at (?:line (\d+), column (\d+)|end of document)\)")
 _TOML_HEAD: Final = re.compile(r"^[ \t]*(\[[^\]\n]+\]|[^=\n#\[]+=)", re.MULTILINE)
@@ -70,10 +70,10 @@ def parse_toml(text: str, *, parse_float: Callable[[str], Any] | None = None) ->
         message = found[1] if found else str(error)
         spot = (int(found[2]), int(found[3])) if found and found[2] else place(text[:-1])
         rest = text.split("\n")[spot[0] - 1][spot[1] - 1 :]
-        reason = _stranger(rest) or _toml_reason(message)
-        raise SavedTextError(reason, spot[0], 0 if reason is _NOT_TWICE else spot[1]) from error
+        reason = _paste_error_hint(rest) or _toml_reason(message)
+        raise SavedTextError(reason, spot[0], 0 if reason is _DUPLICATE_KEY else spot[1]) from error
     except (ValueError, RecursionError) as error:
-        raise SavedTextError(_too_much(error)) from error
+        raise SavedTextError(_limit_reason(error)) from error
 
 
 def parse_json(
@@ -101,7 +101,7 @@ def parse_json(
     except SavedTextError:
         raise
     except (ValueError, RecursionError) as error:
-        raise SavedTextError(_too_much(error)) from error
+        raise SavedTextError(_limit_reason(error)) from error
     half = next((each for each in _JSON_ESCAPE.finditer(text) if each[1]), None)
     if half is not None:
         raise SavedTextError(
@@ -133,7 +133,7 @@ def did_you_mean(word: str, known: Iterable[str]) -> str:
 
 def _toml_reason(message: str) -> str:
     if message.startswith(("Cannot declare", "Duplicate inline")):
-        return _NOT_TWICE
+        return _DUPLICATE_KEY
     return _TOML_REASONS.get(message, message[:1].lower() + message[1:])
 
 
@@ -147,10 +147,10 @@ def _json_reason(text: str, error: json.JSONDecodeError) -> str:
         return "trailing comma; delete the comma after the last element"
     if rest[:1] in {"}", "]"} and text[: error.pos].rstrip().endswith(","):
         return "trailing comma; delete the comma before this bracket"
-    return _stranger(rest) or _JSON_REASONS.get(error.msg, error.msg[:1].lower() + error.msg[1:])
+    return _paste_error_hint(rest) or _JSON_REASONS.get(error.msg, error.msg[:1].lower() + error.msg[1:])
 
 
-def _stranger(rest: str) -> str:
+def _paste_error_hint(rest: str) -> str:
     """Explains a common copy-and-paste mistake at the start of `rest`, if there is one."""
     if rest.startswith("```"):
         return "unexpected Markdown code fence; delete it"
@@ -169,7 +169,7 @@ def _stranger(rest: str) -> str:
     return f"unexpected {name}; type a plain {'space' if plain == ' ' else plain}"
 
 
-def _too_much(error: Exception) -> str:
+def _limit_reason(error: Exception) -> str:
     if isinstance(error, RecursionError):
         return "the file is nested too deeply"
     return "a number in the file has too many digits"
@@ -189,7 +189,7 @@ def _object(text: str, pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     seen: set[Keys] = set()
     for keys, offset in _json_keys(text):
         if keys in seen:
-            raise SavedTextError(f"{_written(keys)}: {_NOT_TWICE}", *place(text[:offset]))
+            raise SavedTextError(f"{_written(keys)}: {_DUPLICATE_KEY}", *place(text[:offset]))
         seen.add(keys)
     raise SavedTextError("duplicate JSON key")
 

@@ -105,7 +105,7 @@ class Endorsement:
         """
         needed = self.node_count if quorum is None else quorum
         if len(self.cosigners) < needed:
-            raise _lack(self.has_unknown)(
+            raise _missing_signatures_error(self.has_unknown)(
                 f"{len(self.cosigners)} of {self.node_count} nodes have cosigned the checkpoint, "
                 f"{needed} are required"
             )
@@ -210,7 +210,7 @@ def merged(notes: Iterable[Note]) -> Note:
     return first
 
 
-def _lack(has_unknown: bool) -> type[ProofError]:
+def _missing_signatures_error(has_unknown: bool) -> type[ProofError]:
     """Returns the exception class to raise when signatures are missing."""
     return UnknownNodesError if has_unknown else ProofError
 
@@ -244,7 +244,7 @@ def check(
     signers = note.signers([*publishers, *cosigners])
     published = frozenset(publishers[key] for key in signers if key in publishers)
     if not published:
-        raise _lack(has_unknown)("no node of the ledger has signed the checkpoint")
+        raise _missing_signatures_error(has_unknown)("no node of the ledger has signed the checkpoint")
     # A cosignature does not name its signer, so a key shared by two nodes counts only once.
     cosigned = {key.public_key: cosigners[key] for key in signers if key in cosigners}
     cosigning = frozenset(cosigned.values())

@@ -57,7 +57,7 @@ def check_open(account: AccountRow) -> None:
     require(not account.is_frozen, Code.ACCOUNT_FROZEN)
 
 
-def check_not_kept(state: State, payer: AccountRow, payee: AccountRow) -> None:
+def check_not_suspended_self_payment(state: State, payer: AccountRow, payee: AccountRow) -> None:
     """Rejects a payment from a suspended account to another account of its owner.
 
     Raises:
@@ -118,7 +118,7 @@ def use_of_credit(account: AccountRow) -> Amount:
     return Amount(max(0, used))
 
 
-def check_pinned_cap(state: State, payer: PrincipalId, *, is_mandated: bool = False) -> None:
+def check_open_hold_quota(state: State, payer: PrincipalId, *, is_mandated: bool = False) -> None:
     """Checks that a payer is below its quota of open holds and channels.
 
     Holds under mandates may use only part of the quota. The rest is reserved for the payer.

@@ -85,7 +85,7 @@ def apply_block(state: State, data: bytes, citations: bytes = b"") -> AppliedBlo
     if block.header.rules_version != state.rules.version:
         proposals.change_over(state, block)
     if state.rules.nodes_change and not len(state.nodes):
-        membership.found_nodes(state)
+        membership.init_node_table(state)
     prune(state, block.header.timestamp_ns)
     sweeper = Sweeper()
     state.netted.clear()
@@ -131,7 +131,7 @@ def _parse(state: State, data: bytes) -> Block:
         )
     if any(envelope.header.ledger_id != state.ledger_id for envelope in block.envelopes):
         raise BlockError("the block contains an envelope for a different ledger")
-    if header.rules_version != state.log_version and not proposals.is_let_in(state, block):
+    if header.rules_version != state.log_version and not proposals.is_approved_upgrade_block(state, block):
         raise BlockError(
             f"the block uses rules version {header.rules_version}, but the ledger uses version "
             f"{state.log_version}"

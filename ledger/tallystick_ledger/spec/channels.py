@@ -22,9 +22,9 @@ from tallystick_ledger.spec.accounts import (
     check_credit_room,
     check_funds,
     check_movable,
-    check_not_kept,
+    check_not_suspended_self_payment,
     check_open,
-    check_pinned_cap,
+    check_open_hold_quota,
     free,
     own_account,
     pay,
@@ -39,7 +39,7 @@ from tallystick_ledger.spec.signer import (
     check_reference_cap,
     remember_reference,
 )
-from tallystick_ledger.spec.spending import check_limits, count, give_back, no_longer_held
+from tallystick_ledger.spec.spending import check_limits, count, give_back, reduce_held_usage
 from tallystick_ledger.spec.state import State
 from tallystick_ledger.state_rows import ChannelRow, ChannelStatus
 
@@ -73,7 +73,7 @@ def channel(state: State, place: Place, record: Channel) -> list[Effect]:
     check_movable(payer)
     check_movable(payee)
     check_between(state, payer, payee)
-    check_pinned_cap(state, place.principal)
+    check_open_hold_quota(state, place.principal)
     check_reference_cap(state, place, unique=record.unique)
     counting = check_limits(state, place, payer, deposit, pin=channel_id, payee=payee.account)
     check_can_pin(payer, payee, deposit, deposit)
@@ -153,7 +153,7 @@ def voucher(state: State, place: Place, record: Voucher) -> list[Effect]:
     require(not _is_over(row, place.timestamp_ns), Code.CHANNEL_ENDED)
     payee = state.accounts[row.payee_account]
     check_open(payee)
-    check_not_kept(state, state.accounts[row.payer_account], payee)
+    check_not_suspended_self_payment(state, state.accounts[row.payer_account], payee)
     require(cumulative >= row.highest, Code.VOUCHER_LOWERED)
     signed = is_valid_voucher(
         row.key, state.ledger_id, row.channel, cumulative, record.commitment, record.signature
@@ -168,7 +168,7 @@ def voucher(state: State, place: Place, record: Voucher) -> list[Effect]:
     pay(state, row.payer_account, row.payee_account, payable)
     paid = amounts.add(row.paid, payable)
     state.put_channel(replace(row, paid=paid, highest=cumulative))
-    no_longer_held(state, row.channel, amounts.subtract(row.deposit, paid))
+    reduce_held_usage(state, row.channel, amounts.subtract(row.deposit, paid))
     return [_effect(Cause.VOUCHER, place.index, row, payable)]
 
 

@@ -27,7 +27,7 @@ from tallystick_ledger.records import Dispute, DisputeAnswer, Group, Refund, Rep
 from tallystick_ledger.results import Cause, Effect
 from tallystick_ledger.spec import amounts, card_pricing
 from tallystick_ledger.spec.accounts import check_credit_room, check_funds, check_open, move
-from tallystick_ledger.spec.netting import has_enough_disputes
+from tallystick_ledger.spec.netting import is_at_dispute_limit
 from tallystick_ledger.spec.refusal import found, require
 from tallystick_ledger.spec.shares import split
 from tallystick_ledger.spec.signer import (
@@ -82,7 +82,7 @@ def refund(state: State, place: Place, record: Refund) -> list[Effect]:
     payee = state.accounts[cited.payee_account]
     require(payee.owner == place.principal, Code.NOT_PAYEE)
     _check_window(cited, place.timestamp_ns)
-    _check_can_give_back(payer, payee)
+    _check_can_refund(payer, payee)
     row = _corrected_so_far(state, cited)
     require(row.corrected + amount <= row.amount, Code.CORRECTION_EXCEEDS)
     _check_correction_cap(state, row, payee.owner)
@@ -137,7 +137,7 @@ def dispute(state: State, place: Place, record: Dispute) -> list[Effect]:
             reason=record.reason,
             status=DisputeStatus.OPEN,
             rolled=before is not None and before.rolled,
-            repeated=was_rejected or has_enough_disputes(state, payer, cited.sequence_number),
+            repeated=was_rejected or is_at_dispute_limit(state, payer, cited.sequence_number),
         )
     )
     return []
@@ -178,7 +178,7 @@ def dispute_answer(state: State, place: Place, record: DisputeAnswer) -> list[Ef
     if amount == _NOTHING:
         state.put_dispute(replace(answered, status=DisputeStatus.REJECTED))
         return []
-    _check_can_give_back(payer, payee)
+    _check_can_refund(payer, payee)
     row = _corrected_so_far(state, cited)
     require(row.corrected + amount <= row.amount, Code.CORRECTION_EXCEEDS)
     _check_correction_cap(state, row, payee.owner)
@@ -208,17 +208,17 @@ def reprice(state: State, place: Place, record: Reprice) -> list[Effect]:
     card = card_pricing.published_card(state, record.card)
     _check_window(cited, place.timestamp_ns)
     require(cited.card != NO_ID, Code.CITED_NOT_PRICED)
-    _check_can_give_back(payer, payee)
+    _check_can_refund(payer, payee)
     card_pricing.check_owner(card, payee)
     at_ns = cited.timestamp_ns
     card_pricing.check_amount(state, card, record.model, record.usage, at_ns, record.amount)
     row = _corrected_so_far(state, cited)
-    back = _what_goes_back(row, record.amount)
+    back = _reprice_refund(row, record.amount)
     _check_correction_cap(state, row, payee.owner)
     return _give_back(state, place, cited, row, back, Cause.REPRICE, record.card)
 
 
-def _what_goes_back(row: CorrectionRow, repriced: int) -> Amount:
+def _reprice_refund(row: CorrectionRow, repriced: int) -> Amount:
     """Returns the refund needed to bring a payment down to the price `repriced`.
 
     Raises:
@@ -250,7 +250,7 @@ def _check_window(cited: Citation, timestamp_ns: TimestampNs) -> None:
     require(is_in_time, Code.CORRECTION_TOO_LATE)
 
 
-def _check_can_give_back(payer: AccountRow, payee: AccountRow) -> None:
+def _check_can_refund(payer: AccountRow, payee: AccountRow) -> None:
     """Checks that the payee's account is usable and the payer's is not closed.
 
     A frozen payer can still receive refunds.

@@ -64,7 +64,7 @@ def limit(hold: HoldRow, terms: TermsRow | None) -> int:
     return hold.maximum + (0 if terms is None else terms.debt_limit)
 
 
-def may_come_late(state: State, hold: HoldRow, terms: TermsRow | None, *, final: bool) -> bool:
+def allows_late_capture(state: State, hold: HoldRow, terms: TermsRow | None, *, final: bool) -> bool:
     """Returns whether an expired hold's overrun policy allows a late final capture."""
     caps_come_late = state.rules_at(hold.expires_at_ns).caps_come_late
     signed = (Overrun.DEBT, Overrun.CAP) if caps_come_late else (Overrun.DEBT,)
@@ -91,7 +91,7 @@ def end_of_grace(state: State, hold: HoldRow) -> int:
     return hold.expires_at_ns + min(LATE_CAPTURE_NS, remembered_ns)
 
 
-def give_back_rest(state: State, hold: HoldRow) -> None:
+def release_uncharged_usage(state: State, hold: HoldRow) -> None:
     """Returns a hold's uncharged amount to the spending limits that counted it."""
     give_back(state, hold.hold, uncharged(state, hold))
 

@@ -59,7 +59,7 @@ def kill(state: State, place: Place, record: Kill) -> list[Effect]:
     """
     check_key_and_scope(state, place, record)
     own_spend_key(state, place, record.key)
-    check_above_or_owner(state, place, record.key)
+    check_ancestor_or_owner(state, place, record.key)
     line = line_of(state, record.key)
     doomed = [
         row
@@ -92,7 +92,7 @@ def is_spend(state: State, place: Place) -> bool:
     return state.keys[place.signing_key].scope is Scope.SPEND
 
 
-def check_above_or_owner(state: State, place: Place, key: PublicKey) -> None:
+def check_ancestor_or_owner(state: State, place: Place, key: PublicKey) -> None:
     """Rejects a SPEND signer unless it is `key` itself or one of its ancestors.
 
     Raises:

@@ -17,7 +17,7 @@ from tallystick_ledger.limits import ID_BYTES, MAX_LIMITS, MAX_ZONES
 from tallystick_ledger.records import Limit, LimitOperation, LimitTarget, Zone
 from tallystick_ledger.results import Effect
 from tallystick_ledger.spec.accounts import own_account
-from tallystick_ledger.spec.delegation import check_above_or_owner, is_spend, own_spend_key
+from tallystick_ledger.spec.delegation import check_ancestor_or_owner, is_spend, own_spend_key
 from tallystick_ledger.spec.key_chains import line_of
 from tallystick_ledger.spec.proposals import agree
 from tallystick_ledger.spec.refusal import found, require
@@ -96,7 +96,7 @@ def _subject(state: State, place: Place, record: Limit) -> bytes:
     if record.target is LimitTarget.KEY:
         key = PublicKey(record.subject)
         own_spend_key(state, place, key, or_meter=state.rules.returns_count)
-        check_above_or_owner(state, place, key)
+        check_ancestor_or_owner(state, place, key)
         return line_of(state, key)
     first, second = record.subject[:ID_BYTES], record.subject[ID_BYTES:]
     if record.target is LimitTarget.PRINCIPAL:

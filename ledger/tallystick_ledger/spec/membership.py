@@ -46,7 +46,7 @@ from tallystick_ledger.state_rows import (
 )
 
 
-def found_nodes(state: State) -> None:
+def init_node_table(state: State) -> None:
     """Initializes the node table with the genesis nodes as voters.
 
     Runs before the first block under a rules version that allows membership changes.
@@ -149,7 +149,7 @@ def node_remove(state: State, record: Node) -> NodeRow:
         Refused: NODE_NOT_FOUND; NODE_STATE if the node is removed, being removed or the last voter.
     """
     old = found(state.nodes.get(record.raft_id), Code.NODE_NOT_FOUND)
-    is_last = old.wish is NodeRole.VOTER and _wished_voters(state) == 1
+    is_last = old.wish is NodeRole.VOTER and _desired_voter_count(state) == 1
     require(old.wish is not NodeRole.GONE and not is_last, Code.NODE_STATE)
     role = NodeRole.GONE if old.role is NodeRole.INVITED else old.role
     return replace(old, role=role, wish=NodeRole.GONE, next_keys=old.keys)
@@ -187,13 +187,13 @@ def _check_proofs(state: State, raft_id: int, details: NodeDetails) -> None:
         require(is_proved, Code.NODE_UNPROVED)
 
 
-def _wished_voters(state: State) -> int:
+def _desired_voter_count(state: State) -> int:
     return sum(row.wish is NodeRole.VOTER for row in state.nodes)
 
 
 def _check_voters(state: State, wish: NodeRole) -> None:
     """Checks that adding a voter would not exceed `MAX_NODES`."""
-    has_room = wish is not NodeRole.VOTER or _wished_voters(state) < MAX_NODES
+    has_room = wish is not NodeRole.VOTER or _desired_voter_count(state) < MAX_NODES
     require(has_room, Code.CAP_EXCEEDED)
 
 

@@ -23,7 +23,7 @@ from tallystick_ledger.spec import amounts, card_pricing, debts, mandates, quote
 from tallystick_ledger.spec.accounts import (
     check_credit_room,
     check_funds,
-    check_not_kept,
+    check_not_suspended_self_payment,
     check_open,
     pin,
 )
@@ -32,7 +32,7 @@ from tallystick_ledger.spec.signer import (
     Place,
     check_key_and_scope,
 )
-from tallystick_ledger.spec.spending import check_limits, count, no_longer_held
+from tallystick_ledger.spec.spending import check_limits, count, reduce_held_usage
 from tallystick_ledger.spec.state import State
 from tallystick_ledger.state_rows import (
     DestinationRow,
@@ -120,7 +120,7 @@ def capture(state: State, place: Place, record: Capture) -> list[Effect]:
         Amount(record.amount) if terms is None else card_pricing.billed(hold, terms, record.amount)
     )
     charged = debts.charged(hold, terms)
-    is_late = debts.may_come_late(state, hold, terms, final=record.final)
+    is_late = debts.allows_late_capture(state, hold, terms, final=record.final)
     is_same = amount == charged and (crossing is None or crossing.delivered == record.delivered)
     if is_same and (is_late or hold.status is HoldStatus.CAPTURED):
         return []
@@ -131,7 +131,7 @@ def capture(state: State, place: Place, record: Capture) -> list[Effect]:
     payee = state.accounts[hold.payee_account]
     check_open(payee)
     for source in shares.sources(state, hold):
-        check_not_kept(state, source, payee)
+        check_not_suspended_self_payment(state, source, payee)
     if terms is not None and record.usage is not None:
         card_pricing.check_price(state, hold, terms, record.usage, record.amount)
     require(amount >= charged, Code.CAPTURE_LOWERED)
@@ -147,7 +147,7 @@ def capture(state: State, place: Place, record: Capture) -> list[Effect]:
         captured = amounts.add(hold.captured, parts.pinned)
         effects = shares.pay_hold(state, place.index, hold, captured, place.timestamp_ns)
         hold = state.holds[hold.hold]
-        no_longer_held(state, hold.hold, amounts.subtract(hold.maximum, hold.captured))
+        reduce_held_usage(state, hold.hold, amounts.subtract(hold.maximum, hold.captured))
     debts.charge_beyond(state, hold, parts)
     if parts.available > 0:
         effects = shares.paying_beyond(place.index, hold, effects, parts.available)
@@ -280,10 +280,10 @@ def _end(
     """Closes a hold and returns its remainder to the payer, grants, limits and mandate."""
     effects = shares.free_hold(state, cause, index, hold, timestamp_ns)
     ended = replace(hold, status=status, ended_at_ns=timestamp_ns)
-    if debts.may_come_late(state, ended, state.terms.get(hold.hold), final=True):
-        no_longer_held(state, hold.hold, Amount(0))
+    if debts.allows_late_capture(state, ended, state.terms.get(hold.hold), final=True):
+        reduce_held_usage(state, hold.hold, Amount(0))
     else:
-        debts.give_back_rest(state, ended)
+        debts.release_uncharged_usage(state, ended)
         mandates.give_back(state, hold.hold, debts.uncharged(state, ended))
     state.put_hold(ended)
     return effects

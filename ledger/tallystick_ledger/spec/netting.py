@@ -111,7 +111,7 @@ def window_close(state: State, place: Place, record: WindowClose) -> list[Effect
     unit = _own_deferred_unit(state, place, record)
     require(record.window == unit.open_window, Code.WINDOW_STATE)
     require(_closed_window(state, unit) is None, Code.WINDOW_STATE)
-    _use_up(state, unit, len(_waiting(state, unit)))
+    _charge_netting_budget(state, unit, len(_waiting(state, unit)))
     rolls, marked = _disputed_in_window(state, place, unit)
     pairs = _pairs(state, unit.unit, unit.open_window)
     for debtor, creditor, amount in rolls:
@@ -152,7 +152,7 @@ def settle(state: State, place: Place, record: Settle) -> list[Effect]:
     positions = _positions(state, unit.unit, window.window)
     expected = positions_hash(state.ledger_id, unit.unit, window.window, positions)
     require(record.positions_hash == expected, Code.POSITIONS_MISMATCH)
-    _use_up(state, unit)
+    _charge_netting_budget(state, unit)
     for index, position in enumerate(positions):
         try:
             _check_can_settle(state, position)
@@ -204,7 +204,7 @@ def fail(state: State, place: Place, record: Fail) -> list[Effect]:
     before = _positions(state, unit.unit, window.window)
     own = [position for position in before if position.account == record.account]
     require(bool(own) and not _can_settle(state, own[0]), Code.MEMBER_CAN_PAY)
-    _use_up(state, unit)
+    _charge_netting_budget(state, unit)
     leaving, after = _without(state, window, before, record.account)
     _check_can_pin(state, after, instead_of=before)
 
@@ -263,7 +263,7 @@ def _own_deferred_unit(state: State, place: Place, record: WindowClose | Settle)
     return found(state.deferred_units.get(record.unit), Code.UNIT_NOT_DEFERRED)
 
 
-def _use_up(state: State, unit: DeferredUnitRow, dispute_count: int = 0) -> None:
+def _charge_netting_budget(state: State, unit: DeferredUnitRow, dispute_count: int = 0) -> None:
     """Charges a netting record's work to the issuer's budget for this block.
 
     The work counts even if the envelope is rolled back.
@@ -315,7 +315,7 @@ def _waits(unit: DeferredUnitRow, row: DisputeRow) -> bool:
     return row.rolled or (is_new and not row.repeated)
 
 
-def has_enough_disputes(state: State, account: AccountRow, cited: SequenceNumber) -> bool:
+def is_at_dispute_limit(state: State, account: AccountRow, cited: SequenceNumber) -> bool:
     """Returns whether an account already has the maximum of disputes that delay netting.
 
     An earlier dispute over `cited` is not counted.

@@ -93,7 +93,7 @@ def operators(state: State, without: PublicKey = NO_KEY) -> set[PrincipalId]:
     }
 
 
-def is_let_in(state: State, block: Block) -> bool:
+def is_approved_upgrade_block(state: State, block: Block) -> bool:
     """Returns whether a block starts the next rules version with enough approvals."""
     operators, quorum = state.genesis.operators, state.genesis.operator_quorum
     is_next = block.header.rules_version == state.log_version + 1

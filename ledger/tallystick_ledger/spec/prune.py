@@ -61,11 +61,11 @@ def _prune_holds(state: State, now_ns: TimestampNs) -> None:
     for hold in state.holds_in_grace.due(now_ns):
         if debts.end_of_grace(state, hold) >= now_ns:
             break
-        debts.give_back_rest(state, hold)
+        debts.release_uncharged_usage(state, hold)
     ended_ns = now_ns - state.genesis.hold_retention_ns
     for hold in state.ended_holds.due(ended_ns):
-        debts.give_back_rest(state, hold)
-        if debts.may_come_late(state, hold, state.terms.get(hold.hold), final=True):
+        debts.release_uncharged_usage(state, hold)
+        if debts.allows_late_capture(state, hold, state.terms.get(hold.hold), final=True):
             mandates.give_back(state, hold.hold, debts.uncharged(state, hold))
         state.holds.remove(hold.hold)
         if hold.hold in state.mandated_holds:

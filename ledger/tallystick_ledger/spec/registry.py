@@ -146,7 +146,7 @@ def key_revoke(state: State, place: Place, record: Key) -> None:
     by_operators = state.keys[place.signing_key].scope is Scope.OPERATE
     # Cannot fail: an operator's principal has no other keys beside the one of the genesis.
     require(not by_operators or revoked.scope in OPERATORS_SCOPES, Code.SCOPE_DENIED)
-    doomed = _goes_with(state, place, revoked)
+    doomed = _keys_revoked_with(state, place, revoked)
     require(len(doomed) > 0, Code.KEY_STATE)
     pending = state.recoveries.get(place.principal)
     began_pending = pending is not None and pending.recovery_key == revoked.key
@@ -331,7 +331,7 @@ def _may_decide_for(state: State, place: Place, principal: PrincipalId) -> bool:
     return principal == place.principal
 
 
-def _goes_with(state: State, place: Place, revoked: KeyRow) -> list[KeyRow]:
+def _keys_revoked_with(state: State, place: Place, revoked: KeyRow) -> list[KeyRow]:
     """Returns the active keys to revoke with a key: itself and its successors.
 
     Successors are included since rules version 2. The signing key is spared if it revokes one of

@@ -29,7 +29,7 @@ from tallystick_ledger.spec.accounts import (
     check_between,
     check_can_pin,
     check_movable,
-    check_pinned_cap,
+    check_open_hold_quota,
     pin,
 )
 from tallystick_ledger.spec.refusal import require
@@ -189,7 +189,7 @@ def check_caps(state: State, place: Place, record: Reserve, deal: Deal) -> None:
     Raises:
         Refused: CAP_EXCEEDED.
     """
-    check_pinned_cap(state, deal.payer.owner, is_mandated=deal.mandate is not None)
+    check_open_hold_quota(state, deal.payer.owner, is_mandated=deal.mandate is not None)
     check_reference_cap(state, place, unique=record.unique)
     if isinstance(deal.prices, QuoteRow):
         quotes.check_cap(state, deal.prices)

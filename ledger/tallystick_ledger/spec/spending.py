@@ -118,7 +118,7 @@ def give_back(state: State, pin: bytes, rest: Amount) -> None:
         state.marks.remove((pin, mark.limit))
 
 
-def no_longer_held(state: State, pin: bytes, rest: Amount) -> None:
+def reduce_held_usage(state: State, pin: bytes, rest: Amount) -> None:
     """Lowers a hold's or channel's usage of HELD limits to the amount still reserved."""
     for mark in state.marks.members(pin):
         if mark.window is LimitWindow.HELD and mark.amount > rest:

@@ -50,7 +50,7 @@ The tables maintain these secondary indexes:
 | destinations | | |
 
 Schedules also order rows by the time at which they expire, close or can be pruned. See
-`State._begin_orders`.
+`State._make_schedules`.
 """
 
 from typing import Self
@@ -222,9 +222,9 @@ class State:
             self.journal, member_of=lambda row: (row.unit, row.window)
         )
         self._make_late_tables()
-        self._begin_orders()
+        self._make_schedules()
 
-    def _begin_orders(self) -> None:
+    def _make_schedules(self) -> None:
         """Creates the schedules that order rows by their expiry or pruning time."""
         self.expiring_holds = Schedule(
             self.holds, lambda row: row.expires_at_ns if row.is_open else None

@@ -15,7 +15,7 @@ from typing import Final
 from tallystick_loadtests.baselines.etcd import Etcd
 from tallystick_loadtests.baselines.peer import Figures, Peer, PeerName, medians
 from tallystick_loadtests.baselines.postgres import Postgres
-from tallystick_loadtests.errors import InvalidRunError, PeerUnableError
+from tallystick_loadtests.errors import InvalidRunError, UnsupportedProfileError
 from tallystick_loadtests.machine import Machine, git_commit, processor
 from tallystick_loadtests.profiles import Profile
 from tallystick_loadtests.progress import Screen
@@ -136,7 +136,7 @@ def compare(
         ClusterError: A ledger cluster could not be created or started.
     """
     directory = directory.resolve()  # the programs run in other working directories
-    plan = [(peer, each) for peer in _found(names, directory) for each in _able(peer, profile)]
+    plan = [(peer, each) for peer in _found(names, directory) for each in _profiles_to_run(peer, profile)]
     return Comparisons(
         nodes,
         seconds,
@@ -158,12 +158,12 @@ def _found(names: Sequence[PeerName], directory: Path) -> list[Peer]:
     return [PEERS[name](directory) for name in dict.fromkeys(names)]
 
 
-def _able(peer: Peer, profile: Profile | None) -> tuple[Profile, ...]:
-    """Returns the profiles to run, raising `PeerUnableError` for an unsupported one."""
+def _profiles_to_run(peer: Peer, profile: Profile | None) -> tuple[Profile, ...]:
+    """Returns the profiles to run, raising `UnsupportedProfileError` for an unsupported one."""
     if profile is None:
         return peer.profiles
     if profile not in peer.profiles:
-        raise PeerUnableError(
+        raise UnsupportedProfileError(
             f"{peer.title} does not support the profile {profile}; use --profile with one of: "
             f"{', '.join(peer.profiles)}"
         )

@@ -82,7 +82,7 @@ class Postgres:
                 f"{', '.join(PROGRAMS)}. On Debian and Ubuntu, install it with: apt install "
                 "postgresql"
             )
-        programs = Programs(directory, environment_without("PG"), _user_besides_root())
+        programs = Programs(directory, environment_without("PG"), _non_root_user())
         try:
             programs.run("test", "-x", directory)
         except PeerFailedError as error:
@@ -187,7 +187,7 @@ def _number(version: Path) -> float:
         return 0.0
 
 
-def _user_besides_root() -> pwd.struct_passwd | None:
+def _non_root_user() -> pwd.struct_passwd | None:
     """Returns the `postgres` user if running as root, which PostgreSQL does not allow.
 
     Returns None for any other user.

@@ -47,7 +47,7 @@ class StreamDriver:
                     await asyncio.wait_for(channel.channel_ready(), ANSWER_TIMEOUT_S)
                     pacer.start()
                     started = True
-                complete = await self._converse(submit_stream(channel), pacer)
+                complete = await self._run_stream(submit_stream(channel), pacer)
             if complete:
                 break
             self.outcome.interruptions += 1
@@ -57,7 +57,7 @@ class StreamDriver:
             self._hint = None
         self.outcome.elapsed_s = pacer.elapsed_s
 
-    async def _converse(self, call: StreamCall, pacer: Pacer) -> bool:
+    async def _run_stream(self, call: StreamCall, pacer: Pacer) -> bool:
         """Exchanges messages on one stream and returns False if it was interrupted."""
         room = asyncio.Semaphore(self._window)
         writer = asyncio.create_task(self._write(call, pacer, room))

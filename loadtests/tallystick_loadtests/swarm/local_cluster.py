@@ -22,7 +22,7 @@ TIMEOUT_S: Final = 180.0
 
 
 @dataclass(frozen=True, slots=True)
-class OwnCluster:
+class TemporaryCluster:
     """A temporary cluster that is managed through subprocesses."""
 
     directory: Path

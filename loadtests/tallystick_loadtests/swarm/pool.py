@@ -17,7 +17,7 @@ from tallystick_loadtests.signing import bulk_messages, single_messages
 # Batch sizes for signing. Other greenlets run between batches, since Locust drops a worker that is
 # silent for seconds.
 SINGLES_PER_SLICE: Final = 100
-SINGLES_WHEN_DRY: Final = 20
+SINGLES_PER_REFILL: Final = 20
 # Envelopes are discarded this long before they expire, since a request may be queued.
 MARGIN_NS: Final = 60_000_000_000
 
@@ -48,7 +48,7 @@ class Pool:
         """Returns the oldest envelope, signing more first if the pool is empty."""
         self._drop_old()
         if not self._messages:
-            self.signed_late += self._add(min(self.per_slice, SINGLES_WHEN_DRY))
+            self.signed_late += self._add(min(self.per_slice, SINGLES_PER_REFILL))
         return self._messages.popleft()[1]
 
     def _add(self, count: int) -> int:

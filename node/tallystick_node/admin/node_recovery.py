@@ -65,7 +65,7 @@ NEW_INCARNATION_FILE: Final = f"{INCARNATION_FILE}.new"
 ANSWER_TIMEOUT_S: Final = 15.0
 
 Ask = Callable[[int, bytes], Awaitable[bytes]]
-"""Sends a recovery request to a peer. Raises RecoveryRefusedError or SilentError."""
+"""Sends a recovery request to a peer. Raises RecoveryRefusedError or PeerUnreachableError."""
 
 
 AskAmong = Callable[[Mapping[int, Member], int, bytes], Awaitable[bytes]]
@@ -74,7 +74,7 @@ AskAmong = Callable[[Mapping[int, Member], int, bytes], Awaitable[bytes]]
 ReadTable = Callable[[bytes], Membership]
 
 
-class SilentError(Exception):
+class PeerUnreachableError(Exception):
     """A peer did not respond to a recovery request."""
 
 
@@ -229,7 +229,7 @@ async def _ask_all(others: Collection[int], request: bytes, ask: Ask) -> dict[in
     found: dict[int, Standing] = {}
     silent: list[str] = []
     for raft_id, answer in zip(others, answers, strict=True):
-        if isinstance(answer, SilentError):
+        if isinstance(answer, PeerUnreachableError):
             silent.append(f"node {raft_id} did not respond ({answer})")
         elif isinstance(answer, BaseException):
             raise answer
@@ -263,4 +263,4 @@ async def ask_by_tls(
                 raise RecoveryRefusedError(f"node {peer} rejected the recovery: {why}") from error
             if error.code() is grpc.StatusCode.UNIMPLEMENTED:
                 why = "its release is too old to support recovery"
-            raise SilentError(why) from error
+            raise PeerUnreachableError(why) from error

@@ -75,13 +75,13 @@ async def repair(
     )
     try:
         async with _Peers(others, identity) as peers:
-            put_back = await put_back_damaged(store, list(others), peers.ask, on_checked)
+            put_back = await repair_entries(store, list(others), peers.ask, on_checked)
         return Repaired(config.raft_id, store.last_index, put_back)
     finally:
         await asyncio.to_thread(store.close)
 
 
-async def put_back_damaged(
+async def repair_entries(
     store: Store, peers: Sequence[int], ask: Ask, on_checked: Callable[[int, int], None]
 ) -> dict[int, int]:
     """Repairs corrupt entries and returns the source peer for each repaired index.

@@ -70,7 +70,7 @@ def apply_entry(
     if not payload:
         return None
     applied = kernel.apply(payload, threads, citations_of(store, payload))
-    store.operators_are(kernel.operators())
+    store.update_operators(kernel.operators())
     rows = encode_applied(applied)
     store.write_applied(
         index,
@@ -139,7 +139,7 @@ class Applier:
         for entry in entries:
             self._gathered_bytes += len(entry.payload)
         is_little = len(self._gathered) < GATHERED_BLOCKS and self._gathered_bytes < GATHERED_BYTES
-        if not (is_little and self.machine.has_short_ways) or self.is_awaited():
+        if not (is_little and self.machine.has_fast_paths) or self.is_awaited():
             self.hurry()
         elif self._timer is None:
             self._timer = self._loop.call_later(GATHER_S, self.hurry)
@@ -157,11 +157,11 @@ class Applier:
             for _ in entries:
                 self._worker.put(self._apply_next)
         elif self.is_next():
-            self._put_small(entries)
+            self._apply_fast_path(entries)
         else:  # let this iteration's network sends and disk writes go first
-            self._loop.call_soon(self._put_small, entries)
+            self._loop.call_soon(self._apply_fast_path, entries)
 
-    def _put_small(self, entries: Sequence[CommittedEntry]) -> None:
+    def _apply_fast_path(self, entries: Sequence[CommittedEntry]) -> None:
         """Queues small entries, allowing them to run on the event loop if none can block."""
         is_small = (
             # The worker may have applied some of these already, and a large block may be next.

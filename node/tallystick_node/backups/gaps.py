@@ -47,7 +47,7 @@ def signed_in(name: str, read: SignedReceipt | Note, history: History) -> Signed
     return Signed(name, tree.size, tree.root, at_s, read.leaf_index, read.sequence)
 
 
-def without_given_up(
+def split_discarded(
     shown: Iterable[Signed], restorations: Sequence[Restoration]
 ) -> tuple[list[Signed], list[tuple[Signed, Restoration]]]:
     """Splits tree heads into those still valid and those discarded by a restoration.

@@ -277,7 +277,7 @@ def require_envelope_reader(reader: Reader, principal: bytes | None) -> None:
         )
 
 
-def require_overseer(reader: Reader) -> None:
+def require_operator_or_auditor(reader: Reader) -> None:
     """Raises DeniedError unless the key has the OPERATE or AUDIT scope."""
     if reader.scope not in (Scope.OPERATE, Scope.AUDIT):
         raise DeniedError(

@@ -53,7 +53,7 @@ class AuditedCalls:
 
     Attributes:
         kernel: The state, used to look up account owners.
-        note: Writes an entry to the audit log. Raises UntracedError on failure.
+        note: Writes an entry to the audit log. Raises AuditLogError on failure.
     """
 
     kernel: Kernel
@@ -69,7 +69,7 @@ class AuditedCalls:
             answer: The first response message, not yet sent, or None if the call failed.
 
         Raises:
-            UntracedError: The call could not be logged, so the response must not be sent.
+            AuditLogError: The call could not be logged, so the response must not be sent.
         """
         ids, has_more = self._concerned(request, answer)
         self.note(

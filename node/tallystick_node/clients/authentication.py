@@ -35,7 +35,7 @@ from tallystick_ledger.signing.read_token import METADATA_KEY, ReadToken, signed
 from tallystick_ledger.state_rows import Table
 from tallystick_node.clients.access import RULES, Reader, Token, reader_of
 from tallystick_node.clients.audited_calls import AuditedCalls
-from tallystick_node.errors import DeniedError, UnauthenticatedError, UntracedError
+from tallystick_node.errors import DeniedError, UnauthenticatedError, AuditLogError
 from tallystick_node.limits import MAX_READ_REQUEST_BYTES
 from tallystick_node.writing.verify import signature_holds
 
@@ -46,7 +46,7 @@ _HINT: Final = (
 _STATUS: Final[dict[type[Exception], grpc.StatusCode]] = {
     UnauthenticatedError: grpc.StatusCode.UNAUTHENTICATED,
     DeniedError: grpc.StatusCode.PERMISSION_DENIED,
-    UntracedError: grpc.StatusCode.UNAVAILABLE,
+    AuditLogError: grpc.StatusCode.UNAVAILABLE,
 }
 
 RequestT = TypeVar("RequestT", bound=Message)
@@ -213,7 +213,7 @@ class Authenticator:
     ) -> Iterator[Callable[[Message], None]]:
         """Yields a callback that writes the call to the audit log, at most once.
 
-        Call it before sending a response. It raises UntracedError if the response must not be sent.
+        Call it before sending a response. It raises AuditLogError if the response must not be sent.
         A call that fails first is logged automatically.
         """
         is_noted = self.witness is None
@@ -230,7 +230,7 @@ class Authenticator:
         try:
             yield note
         except Exception:
-            with suppress(UntracedError):  # no data was disclosed
+            with suppress(AuditLogError):  # no data was disclosed
                 note(None)
             raise
 

@@ -69,7 +69,7 @@ class OperatorService(ReadService):
                 _INVALID,
                 f"invalid page size: expected at most {MAX_PAGE_READS} reads per page",
             )
-        access.require_overseer(caller.reader())
+        access.require_operator_or_auditor(caller.reader())
         page = await self.trail.page(
             Wanted(
                 about=request.about,
@@ -110,7 +110,7 @@ class OperatorService(ReadService):
             )
         await wait_for_state(self.reads, request.options, context)
         reader = caller.reader()
-        access.require_overseer(reader)
+        access.require_operator_or_auditor(reader)
         end = self.reads.next_sequence
         return await self.lookups.run(reader.principal, lambda: self._acts(request, end))
 
@@ -142,7 +142,7 @@ class OperatorService(ReadService):
         """Returns the pending operator proposals and the operator quorum."""
         await wait_for_state(self.reads, request.options, context)
         reader = caller.reader()
-        access.require_overseer(reader)
+        access.require_operator_or_auditor(reader)
         return await self.lookups.run(reader.principal, self._orders)
 
     def _orders(self) -> pb.GetOrdersResponse:

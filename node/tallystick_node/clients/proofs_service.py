@@ -63,7 +63,7 @@ class ProofService(ReadService):
                     grpc.StatusCode.UNAVAILABLE,
                     f"old_size is beyond the end of the log, which has {size} envelopes",
                 )
-        note = await self.steps.for_everybody(note)
+        note = await self.steps.with_genesis_signatures(note)
         return pb.GetCheckpointResponse(
             note=note.encode().encode(), consistency=consistency, restorations=self.restorations
         )
@@ -90,7 +90,7 @@ class ProofService(ReadService):
         if found is None:
             return pb.GetReceiptResponse()
         receipt = await _proved(self.proofs.receipt(found, sequence, account, party), context)
-        receipt = receipt.with_checkpoint(await self.steps.for_everybody(receipt.checkpoint))
+        receipt = receipt.with_checkpoint(await self.steps.with_genesis_signatures(receipt.checkpoint))
         return pb.GetReceiptResponse(receipt=receipt.encode().encode())
 
 

@@ -72,7 +72,7 @@ class ReadService:
         The caller's key is looked up in that same state, because it may be revoked during the wait.
         """
         await wait_for_state(self.reads, options, context)
-        return await self.reads.of_one_state(
+        return await self.reads.read_consistently(
             caller.reader().principal,
             row_count,
             lambda: read(Sight(self.kernel, caller.reader())),

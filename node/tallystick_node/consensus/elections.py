@@ -14,10 +14,10 @@ from tallystick_node.consensus.stale_replica import LogEnd, StaleReplicaGuard
 
 MESSAGE_TYPE_OFFSET: Final = 4
 # Messages that only a leader sends. They are ignored from a distrusted leader.
-LEADER_WORDS: Final = frozenset(
+LEADER_MESSAGES: Final = frozenset(
     {RaftMessageType.APPEND, RaftMessageType.HEARTBEAT, RaftMessageType.TIMEOUT_NOW}
 )
-LEADER_WORD_BYTES: Final = frozenset(int(kind) for kind in LEADER_WORDS)
+LEADER_MESSAGE_BYTES: Final = frozenset(int(kind) for kind in LEADER_MESSAGES)
 # A pre-vote request changes no persistent state, so it is safe to drop.
 PRE_VOTE: Final = frozenset({int(RaftMessageType.REQUEST_PRE_VOTE)})
 _VOTE: Final = frozenset({int(RaftMessageType.REQUEST_VOTE)})
@@ -41,7 +41,7 @@ class Timeouts:
     reluctant_ticks: int = 100
 
 
-class Candidature:
+class CampaignGuard:
     """Restricts campaigns during membership changes: guards 1 and 4 of membership.py."""
 
     def __init__(self, core: RaftCore, chain: Chain, writes: Writes) -> None:
@@ -96,10 +96,10 @@ def may_hear(doubt: StaleReplicaGuard, frame: FrameInfo, log_end: LogEnd) -> boo
         return doubt.allows(frame.term, asked)
     if frame.msg_type == RaftMessageType.TIMEOUT_NOW:
         return doubt.allows(frame.term + 1, log_end)
-    return frame.msg_type not in LEADER_WORDS or doubt.may_follow(frame.term)
+    return frame.msg_type not in LEADER_MESSAGES or doubt.may_follow(frame.term)
 
 
-def unsaid_in_doubt(doubt: StaleReplicaGuard, term: int, log_end: LogEnd) -> frozenset[int]:
+def suppressed_while_stale(doubt: StaleReplicaGuard, term: int, log_end: LogEnd) -> frozenset[int]:
     """Returns the vote request types that a possibly stale replica must not send.
 
     `term` and `log_end` are this node's current term and last log position.

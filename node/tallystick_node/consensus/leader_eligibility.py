@@ -99,7 +99,7 @@ class Candidate(Protocol):
     def acknowledged_by(self, peer: int) -> int:
         """Returns the match index of `peer`, or 0 if this node is not the leader."""
 
-    def set_doubt(self, doubt: StaleReplicaGuard | None) -> None:
+    def set_stale_guard(self, doubt: StaleReplicaGuard | None) -> None:
         """Installs the stale replica guard, or removes it if None."""
 
     def hand_over(self, avoid: int = 0) -> int:
@@ -178,7 +178,7 @@ class LeaderEligibility:
         if directory is not None and is_copy(directory):
             self._companions = companions if is_new(directory) else frozenset()
             self._doubt = StaleReplicaGuard(self._companions or set(peers) - self._lost)
-            candidate.set_doubt(self._doubt)
+            candidate.set_stale_guard(self._doubt)
 
     # -- queries -----------------------------------------------------------------------------------
 
@@ -275,7 +275,7 @@ class LeaderEligibility:
         """Returns the current term and the last log index."""
         return self._candidate.term, self._candidate.log_end[1]
 
-    def starts_anew(self, peer: int) -> None:
+    def on_peer_recovered(self, peer: int) -> None:
         """Transfers leadership after `peer` has lost its directory and acknowledged entries.
 
         A leader never resends entries below a peer's match index, but the next leader does.
@@ -365,7 +365,7 @@ class LeaderEligibility:
                 # Rate-limited, because the peer may be lying.
                 self._act(lambda: self._hand_over(avoid=peer))
 
-    def _judge_memory(self) -> None:
+    def _check_staleness(self) -> None:
         """Raises an alarm while this node may be stale, and lifts the guard once safe."""
         doubt, log_end = self._doubt, self._candidate.log_end
         if doubt is None or self._directory is None:
@@ -383,9 +383,9 @@ class LeaderEligibility:
             self._complain(AlarmKind.OLDER_COPY, detail)
         elif doubt.is_over(self._candidate.applied_end) and note_original(self._directory):
             self._doubt = None
-            self._candidate.set_doubt(None)
+            self._candidate.set_stale_guard(None)
 
-    def _judge_company(self) -> None:
+    def _check_isolation(self) -> None:
         """Raises an alarm if no peer has responded for a long time."""
         heard_ns = max([self._began_ns, *map(self._clocks.heard_ns, self._peers)])
         is_alone = self.now().monotonic_ns - heard_ns > ALONE_NS and not self._candidate.leader_id
@@ -399,8 +399,8 @@ class LeaderEligibility:
 
     def judge(self) -> None:
         """Evaluates this node's log, clock and disk, and steps down if it is unfit."""
-        self._judge_memory()
-        self._judge_company()
+        self._check_staleness()
+        self._check_isolation()
         own, now = self.vitals(), self.now()
         leap_ns = own.clock_ns - own.log_time_ns if own.log_time_ns else 0
         off_ns = 0 if self._any_clock else self._clocks.off_ns(now, own.log_time_ns)
@@ -419,14 +419,14 @@ class LeaderEligibility:
         if leap_ns > CLOCK_LEAP_NS and not self._any_clock:
             self._complain(AlarmKind.CLOCK_LEAP, _clock_leaps(own))
             self._act(self._candidate.fall_silent)
-        elif is_leader and off_ns > 0 and self._waits_in_vain(own, now):
+        elif is_leader and off_ns > 0 and self._is_blocked_by_future_block(own, now):
             self._act(self._candidate.fall_silent)
         elif is_leader and is_reluctant:
             self._act(self._hand_over)
         elif is_leader and -leap_ns > LOG_TIME_AHEAD_NS and self._clocks.confirm(now):
             self._complain(AlarmKind.LOG_TIME_AHEAD, _log_time_is_ahead(own))
 
-    def _waits_in_vain(self, own: HealthProbe, now: Moment) -> bool:
+    def _is_blocked_by_future_block(self, own: HealthProbe, now: Moment) -> bool:
         """Returns whether uncommitted blocks are dated too far ahead for peers to accept."""
         is_waiting = self._candidate.uncommitted_entries > 0
         return is_waiting and self._clocks.refuse(own.log_time_ns, now)

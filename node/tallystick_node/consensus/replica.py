@@ -53,7 +53,7 @@ from tallystick_node.consensus.leader_eligibility import LeaderEligibility
 from tallystick_node.consensus.persist import Persister
 from tallystick_node.consensus.read_index import ReadBatcher
 from tallystick_node.consensus.shell import Consensus
-from tallystick_node.consensus.stale_replica import keep_noting
+from tallystick_node.consensus.stale_replica import refresh_marker_forever
 from tallystick_node.consensus.status import PeerProgress, ReplicaStatus, status_of
 from tallystick_node.environment import THIS_MACHINE, Environment, What
 from tallystick_node.errors import (
@@ -73,7 +73,7 @@ from tallystick_node.limits import (
     RELUCTANT_S,
     STALLED_LEADER_S,
     TRANSFER_TIMEOUT_S,
-    USUAL_VERIFY_BYTES,
+    FAST_PATH_VERIFY_BYTES,
 )
 from tallystick_node.metrics import NodeMetrics
 from tallystick_node.peers.connections import Connections
@@ -281,7 +281,7 @@ class Replica:
             asyncio.create_task(self._tick_forever(), name="ticks"),
             asyncio.create_task(self.fitness.run(self.links.ask_vitals), name="fitness"),
             asyncio.create_task(
-                keep_noting(
+                refresh_marker_forever(
                     self._config.directory,
                     lambda: self._store.sync_count,
                     self.fitness.is_original,
@@ -456,8 +456,8 @@ class Replica:
 
     def _receive_append(self, peer: int, frame: bytes) -> None:
         consensus, now_ns = self._consensus, self._machine.clock_ns()
-        is_small = len(frame) <= USUAL_VERIFY_BYTES and self._machine.has_short_ways
-        if not (is_small and consensus.receive_usual(peer, frame, now_ns, self._checker.passes)):
+        is_small = len(frame) <= FAST_PATH_VERIFY_BYTES and self._machine.has_fast_paths
+        if not (is_small and consensus.receive_fast_path(peer, frame, now_ns, self._checker.passes)):
             consensus.receive(peer, frame, now_ns, self.fitness.taken_until_ns())
 
     def _can_store(self, peer: int, frame_bytes: int) -> bool:

@@ -61,15 +61,15 @@ from tallystick_node.consensus.actions import (
 )
 from tallystick_node.consensus.chain import Chain, ChainTip, block_place, changes_members
 from tallystick_node.consensus.elections import (
-    LEADER_WORD_BYTES,
-    LEADER_WORDS,
+    LEADER_MESSAGE_BYTES,
+    LEADER_MESSAGES,
     MESSAGE_TYPE_OFFSET,
     PRE_VOTE,
-    Candidature,
+    CampaignGuard,
     Timeouts,
     may_hear,
     successor_of,
-    unsaid_in_doubt,
+    suppressed_while_stale,
 )
 from tallystick_node.consensus.inbox import Append, FutureBlock, Inbox, Passes, parse_append
 from tallystick_node.consensus.pending_writes import Writes
@@ -122,7 +122,7 @@ class Consensus:
         self._inbox = Inbox(self._chain, core)
         self._actions: list[Action] = []
         self._writes = Writes(applied_index)
-        self._candidature = Candidature(core, self._chain, self._writes)
+        self._candidature = CampaignGuard(core, self._chain, self._writes)
         self._call: tuple[int, FrameInfo] | None = None
         self._commit_index = applied_index
         self._applied_index = applied_index
@@ -247,7 +247,7 @@ class Consensus:
             )
             return
         kind = parsed.msg_type
-        if kind in LEADER_WORDS and self._inbox.is_distrusted(peer, parsed.term):
+        if kind in LEADER_MESSAGES and self._inbox.is_distrusted(peer, parsed.term):
             return
         if self._doubt is not None and not may_hear(self._doubt, parsed, self.log_end):
             return
@@ -261,7 +261,7 @@ class Consensus:
         else:
             self._step(peer, parsed)
 
-    def receive_usual(self, peer: int, frame: bytes, now_ns: int, passes: Passes) -> bool:
+    def receive_fast_path(self, peer: int, frame: bytes, now_ns: int, passes: Passes) -> bool:
         """Handles an append on the fast path (inbox.py), or returns False with no effect."""
         if peer != self._shown.leader_id or self._doubt is not None:
             return False
@@ -400,7 +400,7 @@ class Consensus:
             self._pump()
         return successor
 
-    def set_doubt(self, doubt: StaleReplicaGuard | None) -> None:
+    def set_stale_guard(self, doubt: StaleReplicaGuard | None) -> None:
         """Installs the stale replica guard, or removes it if None."""
         self._doubt = doubt
 
@@ -520,9 +520,9 @@ class Consensus:
     def _unsaid(self) -> frozenset[int]:
         """Returns the message types that rules 3, 7 and 8 currently suppress."""
         if self._is_silent():
-            return LEADER_WORD_BYTES
+            return LEADER_MESSAGE_BYTES
         if self._doubt is not None:
-            unsaid = unsaid_in_doubt(self._doubt, self._shown.term, self.log_end)
+            unsaid = suppressed_while_stale(self._doubt, self._shown.term, self.log_end)
             if unsaid:
                 return unsaid
         waited = self._tick_count - self._leaderless_tick

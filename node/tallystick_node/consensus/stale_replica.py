@@ -114,7 +114,7 @@ def votes_again(directory: Path) -> bool:
     return _names_itself(directory / DATABASE_DIRECTORY / ORIGINAL_FILE)
 
 
-async def keep_noting(
+async def refresh_marker_forever(
     directory: Path, sync_count: Callable[[], int], is_original: Callable[[], bool]
 ) -> None:
     """Rewrites the ORIGINAL marker periodically while the log is changing.

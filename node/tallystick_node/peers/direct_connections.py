@@ -43,7 +43,7 @@ _HUNG_UP: Final = "the peer closed the connection"
 _MAX_PORT: Final = 65_535
 
 
-class NoLinksError(Exception):
+class DirectConnectionRejectedError(Exception):
     """The peer did not accept a direct TLS connection, so gRPC must be used."""
 
 
@@ -246,7 +246,7 @@ async def dial(
         proof: Identifies this node before the TLS handshake (handshake.py).
 
     Raises:
-        NoLinksError: The server did not accept a direct connection.
+        DirectConnectionRejectedError: The server did not accept a direct connection.
         ssl.SSLError, OSError: The peer is unreachable, or the TLS handshake failed.
     """
     connection = await _connect(address)
@@ -261,16 +261,16 @@ async def dial(
 
 
 async def _introduce(connection: socket.socket, proof: bytes) -> None:
-    """Sends the pre-TLS proof, and raises NoLinksError unless the peer accepts it."""
+    """Sends the pre-TLS proof, and raises DirectConnectionRejectedError unless the peer accepts it."""
     loop = asyncio.get_running_loop()
     try:
         async with asyncio.timeout(LINK_ANSWER_S):
             await loop.sock_sendall(connection, proof)
             answer = await loop.sock_recv(connection, len(PREFACE))
     except (ConnectionError, TimeoutError) as error:
-        raise NoLinksError from error
+        raise DirectConnectionRejectedError from error
     if answer != PREFACE:
-        raise NoLinksError
+        raise DirectConnectionRejectedError
 
 
 async def _connect(address: str) -> socket.socket:

@@ -122,7 +122,7 @@ class Witness(Protocol):
     def now(self) -> Moment:
         """Returns the current wall-clock and monotonic times."""
 
-    def starts_anew(self, peer: int) -> None:
+    def on_peer_recovered(self, peer: int) -> None:
         """Reports that `peer` has lost its log and is rejoining with an empty one."""
 
     def log_position(self) -> tuple[int, int]:
@@ -205,7 +205,7 @@ class Recoveries:
         for raft_id in others:
             if raft_id == peer or raft_id in recovery.lost:
                 self._end_lanes(raft_id)
-        self._witness.starts_anew(peer)
+        self._witness.on_peer_recovered(peer)
         _log.warning("operators let a peer start anew", peer=peer, number=recovery.number)
 
     async def _require_silence(self, raft_id: int) -> None:

@@ -27,7 +27,7 @@ from tallystick_node.errors import AddressTakenError
 from tallystick_node.fair_queue import Room
 from tallystick_node.limits import (
     MAX_PEER_DIALS,
-    MAX_PEER_VISITORS,
+    MAX_UNPROVEN_PEER_CONNECTIONS,
     MAX_SILENT_PEERS,
     PEER_HANDSHAKE_TIMEOUT_MS,
 )
@@ -72,7 +72,7 @@ class PeerPort:
         self._listener = Listener(self._hear)
         self._silent: dict[socket.socket, str] = {}  # mapped to their hosts, oldest first
         self._dials: Counter[int] = Counter()  # recent connections, by Raft id
-        self._visitors = Room(MAX_PEER_VISITORS, MAX_PEER_VISITORS)
+        self._visitors = Room(MAX_UNPROVEN_PEER_CONNECTIONS, MAX_UNPROVEN_PEER_CONNECTIONS)
         self._tasks: set[asyncio.Task[None]] = set()
 
     async def start(self, address: str) -> int:
@@ -110,7 +110,7 @@ class PeerPort:
             peer = self._proofs.dialler(beginning)
             if peer and self._may_dial(peer):
                 self._begin(self._link(connection))
-            elif beginning.startswith(_TLS_HANDSHAKE) and self._may_visit(host):
+            elif beginning.startswith(_TLS_HANDSHAKE) and self._within_grpc_rate_limit(host):
                 self._begin(self._relay(connection))
             else:
                 connection.close()
@@ -120,15 +120,15 @@ class PeerPort:
         loop = asyncio.get_running_loop()
         self._silent[connection] = host
         loop.add_reader(connection, self._speaks, connection)
-        loop.call_later(_HANDSHAKE_S, self._send_away, connection)
+        loop.call_later(_HANDSHAKE_S, self._close_if_silent, connection)
         if len(self._silent) > MAX_SILENT_PEERS:
-            self._send_away(next(iter(self._silent)))
+            self._close_if_silent(next(iter(self._silent)))
 
     def _speaks(self, connection: socket.socket) -> None:
         asyncio.get_running_loop().remove_reader(connection)
         self._hear(connection, self._silent.pop(connection))
 
-    def _send_away(self, connection: socket.socket) -> None:
+    def _close_if_silent(self, connection: socket.socket) -> None:
         """Closes a connection that still has not sent anything."""
         if connection in self._silent:
             del self._silent[connection]
@@ -143,7 +143,7 @@ class PeerPort:
         asyncio.get_running_loop().call_later(_HANDSHAKE_S, self._dials.subtract, (peer,))
         return True
 
-    def _may_visit(self, host: str) -> bool:
+    def _within_grpc_rate_limit(self, host: str) -> bool:
         """Returns whether `host` is within its rate limit for gRPC connections."""
         name = f"ipv6:[{host}]:0" if ":" in host else f"ipv4:{host}:0"
         if not self._visitors.take(name, 1):

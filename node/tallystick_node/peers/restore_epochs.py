@@ -107,7 +107,7 @@ def check_replaced(directory: Path) -> None:
         )
 
 
-def check_decided(
+def check_restoration_signatures(
     identity: NodeIdentity, membership: Membership, operators: Operators, next_sequence: int
 ) -> None:
     """Raises WrongStoreError if a new restoration lacks the required signatures.

@@ -44,7 +44,7 @@ from tallystick_node.limits import (
     UNREACHABLE_S,
 )
 from tallystick_node.peers.certificates import LinkCertificates
-from tallystick_node.peers.direct_connections import NoLinksError, OutboundConnection, dial
+from tallystick_node.peers.direct_connections import DirectConnectionRejectedError, OutboundConnection, dial
 from tallystick_node.peers.grpc_streams import BROKEN, GrpcStream, channel_to, is_cancelling
 from tallystick_node.peers.handshake import Handshakes
 from tallystick_node.peers.identity import NodeIdentity
@@ -282,7 +282,7 @@ class PeerStream:
         try:
             async with asyncio.timeout(STREAM_OPEN_TIMEOUT_S):
                 link = await self._dial()
-        except NoLinksError:
+        except DirectConnectionRejectedError:
             await self._serve_by_stream()
             return
         try:
@@ -296,7 +296,7 @@ class PeerStream:
         to = self._certificates, self.peer, self.address
         try:
             return await dial(*to, self._proofs.make(self.peer))
-        except NoLinksError:
+        except DirectConnectionRejectedError:
             if not self._proofs.has_next(self.peer):
                 raise
         return await dial(*to, self._proofs.make(self.peer, is_next=True))

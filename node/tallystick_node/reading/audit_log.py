@@ -23,7 +23,7 @@ from typing import Final, TypeVar
 import structlog
 
 from tallystick_node.environment import THIS_MACHINE, Environment
-from tallystick_node.errors import UntracedError
+from tallystick_node.errors import AuditLogError
 from tallystick_node.limits import MAX_UNWRITTEN_READS, TRAIL_INTERVAL_S
 from tallystick_node.storage.audit_log import AuditLogFile, AuditLogPage, AuditRead, Wanted
 
@@ -67,7 +67,7 @@ class AuditLog:
         """Queues an entry for writing.
 
         Raises:
-            UntracedError: The audit log is not writable, so the response must not be sent.
+            AuditLogError: The audit log is not writable, so the response must not be sent.
         """
         trouble = self._trouble
         if not trouble and not self._has_room():
@@ -75,7 +75,7 @@ class AuditLog:
         elif not trouble and len(self._unwritten) >= MAX_UNWRITTEN_READS:
             trouble = "too many entries are waiting to be written"
         if trouble:
-            raise UntracedError(
+            raise AuditLogError(
                 "this node cannot write its audit log, so it rejects reads with AUDIT keys: "
                 f"{trouble}; try another node"
             )
@@ -86,12 +86,12 @@ class AuditLog:
         """Returns a page of matching entries, including those not yet written.
 
         Raises:
-            UntracedError: The file cannot be read.
+            AuditLogError: The file cannot be read.
         """
-        answer: asyncio.Future[AuditLogPage | UntracedError] = self._loop.create_future()
+        answer: asyncio.Future[AuditLogPage | AuditLogError] = self._loop.create_future()
         self._worker.put(self._find, wanted, answer)
         found = await answer
-        if isinstance(found, UntracedError):
+        if isinstance(found, AuditLogError):
             raise found
         return found
 
@@ -107,11 +107,11 @@ class AuditLog:
 
     # -- the worker ------------------------------------------------------------------------------
 
-    def _find(self, wanted: Wanted, answer: "asyncio.Future[AuditLogPage | UntracedError]") -> None:
+    def _find(self, wanted: Wanted, answer: "asyncio.Future[AuditLogPage | AuditLogError]") -> None:
         self._write()
         try:
-            found: AuditLogPage | UntracedError = self._try(lambda file: file.page(wanted))
-        except UntracedError as error:
+            found: AuditLogPage | AuditLogError = self._try(lambda file: file.page(wanted))
+        except AuditLogError as error:
             found = error
         self._worker.tell(_settle, answer, found)
 
@@ -128,7 +128,7 @@ class AuditLog:
         reads = self._unwritten.copy()
         try:
             self._try(lambda file: file.append(reads))
-        except UntracedError as error:
+        except AuditLogError as error:
             if not self._trouble:
                 _log.error(
                     "reads with AUDIT keys cannot be noted: none are answered", why=str(error)
@@ -145,7 +145,7 @@ class AuditLog:
         """Runs `work` on the file, opening it first if necessary.
 
         Raises:
-            UntracedError: A storage error occurred.
+            AuditLogError: A storage error occurred.
         """
         try:
             if self._file is None:
@@ -155,7 +155,7 @@ class AuditLog:
             # corruption, not a subclass such as a full disk
             if type(error) is sqlite3.DatabaseError:
                 self._set_aside(error)
-            raise UntracedError(f"{self._path.name}: {error}") from error
+            raise AuditLogError(f"{self._path.name}: {error}") from error
 
     def _set_aside(self, error: Exception) -> None:
         """Renames a corrupt file, so that a new one is created."""

@@ -77,7 +77,7 @@ class MembershipProofs:
     membership: Callable[[], Membership]
     ask: Callable[[int, int], Awaitable[bytes | None]]
     _known: tuple[int, History] = field(init=False)
-    _shown: Note | None = field(default=None, init=False)  # the latest result of `for_everybody`
+    _shown: Note | None = field(default=None, init=False)  # the latest result of `with_genesis_signatures`
 
     def __post_init__(self) -> None:
         self._known = 0, History.from_genesis(self.genesis)
@@ -139,7 +139,7 @@ class MembershipProofs:
         except (NotReachedError, NoSuchTreeError, DamagedLogError):
             return b""
 
-    async def for_everybody(self, note: Note) -> Note:
+    async def with_genesis_signatures(self, note: Note) -> Note:
         """Adds genesis nodes' signatures to a checkpoint that has none, if possible.
 
         Released SDKs know only the genesis keys, and reject a checkpoint signed only by a later

@@ -186,7 +186,7 @@ class Reads:
         if at_least_sequence:
             await self.wait_for_sequence(at_least_sequence, timeout_s)
 
-    async def of_one_state(
+    async def read_consistently(
         self, party: bytes, row_count: int, read: Callable[[], Rows]
     ) -> tuple[Rows, int]:
         """Runs `read` on one state, and returns its result and the next sequence number.

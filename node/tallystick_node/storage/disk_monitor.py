@@ -24,7 +24,7 @@ _EVENTS: Final = {
 }
 
 # The number of check intervals that a flush may take.
-_LOOKS_AHEAD: Final = 4
+_FLUSH_CHECK_INTERVALS: Final = 4
 
 _log = structlog.get_logger(__name__)
 
@@ -93,7 +93,7 @@ class DiskMonitor:
         space consumed since the last check, a rate that is assumed to continue.
         """
         room = self._store.room
-        needed_bytes = self._store.unwritten_bytes() + _LOOKS_AHEAD * lost_bytes
+        needed_bytes = self._store.unwritten_bytes() + _FLUSH_CHECK_INTERVALS * lost_bytes
         if room.free_bytes < needed_bytes <= room.free_bytes + room.reserve_bytes():
             room.release_reserve()
             room.measure()

@@ -97,7 +97,7 @@ def must_rebuild(directory: Path) -> bool:
     return (directory / REBUILD_FILE).exists()
 
 
-def rebuild_began(directory: Path) -> None:
+def clear_rebuild_marker(directory: Path) -> None:
     """Removes the rebuild marker. Call once the indexes are durably empty."""
     (directory / REBUILD_FILE).unlink()
     sync_directory(directory)

@@ -57,7 +57,7 @@ class OperatorRows:
         except BaseException as error:  # noqa: BLE001 - nothing that fails here may be survived
             fatal("operators: index", error)
 
-    def operators_are(self, principals: bytes) -> None:
+    def update_operators(self, principals: bytes) -> None:
         """Registers the operators that were added after the genesis.
 
         `principals` are the concatenated 16-byte ids of all operators.

@@ -37,7 +37,7 @@ from tallystick_node.storage.database import Database
 from tallystick_node.storage.derived import APPLIED_KEY, DerivedRows
 from tallystick_node.storage.disk_space import DiskSpace, make_room_to_open
 from tallystick_node.storage.history import HistoryRows
-from tallystick_node.storage.indexes import must_rebuild, rebuild_began
+from tallystick_node.storage.indexes import must_rebuild, clear_rebuild_marker
 from tallystick_node.storage.log import STATE_KEY, LogRows, check_log
 from tallystick_node.storage.rows import (
     HardState,
@@ -186,7 +186,7 @@ class Store(LogRows, DerivedRows, HistoryRows):
             if must_rebuild(directory):
                 store.reset_history()
                 rows.sync()
-                rebuild_began(directory)
+                clear_rebuild_marker(directory)
             if not for_repair:
                 for _ in store.payloads(state.hard_state.commit + 1, state.last_index + 1):
                     pass  # reading verifies the digests

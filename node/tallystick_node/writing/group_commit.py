@@ -56,7 +56,7 @@ class GroupCommit:
         return self._timer is not None
 
     @property
-    def expects_company(self) -> bool:
+    def expects_more_messages(self) -> bool:
         """Whether the last group had several messages, or a wait is in progress."""
         return self._last_group > 1 or self.is_awaited
 

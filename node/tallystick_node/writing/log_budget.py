@@ -27,9 +27,9 @@ from tallystick_node.limits import MAX_BUDGETS
 
 _DAY_S: Final = 86_400
 _PRINCIPAL: Final = KeyRow.LAYOUT.slice_of("principal")
-_CHIEFS: Final = frozenset({Scope.OWNER, Scope.OPERATE, Scope.NODE})
+_REVOKING_SCOPES: Final = frozenset({Scope.OWNER, Scope.OPERATE, Scope.NODE})
 # Keys with these scopes get an extra 1/16 of the quota.
-_CHIEFS_SHARE: Final = 16
+_REVOKING_EXTRA_SHARE: Final = 16
 
 
 @dataclass(eq=False)
@@ -55,7 +55,7 @@ class LogBudget:
             if row is None:
                 continue
             principal = row[_PRINCIPAL]
-            self._used[principal] = (self._left_over(principal) + size, self.clock_s())
+            self._used[principal] = (self._current_usage(principal) + size, self.clock_s())
             self._used.move_to_end(principal)
         while len(self._used) > MAX_BUDGETS:
             self._used.popitem(last=False)
@@ -65,16 +65,16 @@ class LogBudget:
 
         `key` is the key that signed all of the data, or empty if there are several.
         """
-        above = self._left_over(principal) + size_bytes - self.daily_bytes
-        if above > 0 and key and self._is_chief(key):
-            above -= self.daily_bytes // _CHIEFS_SHARE
+        above = self._current_usage(principal) + size_bytes - self.daily_bytes
+        if above > 0 and key and self._can_revoke_keys(key):
+            above -= self.daily_bytes // _REVOKING_EXTRA_SHARE
         return max(0.0, above * _DAY_S / self.daily_bytes)
 
-    def _is_chief(self, key: bytes) -> bool:
+    def _can_revoke_keys(self, key: bytes) -> bool:
         row = self.kernel.row(Table.KEY, key)
-        return row is not None and KeyRow.decode(row).scope in _CHIEFS
+        return row is not None and KeyRow.decode(row).scope in _REVOKING_SCOPES
 
-    def _left_over(self, principal: bytes) -> float:
+    def _current_usage(self, principal: bytes) -> float:
         """Returns the principal's current usage, after the bucket has drained."""
         used, at_s = self._used.get(principal, (0.0, 0.0))
         return max(0.0, used - (self.clock_s() - at_s) * self.daily_bytes / _DAY_S)

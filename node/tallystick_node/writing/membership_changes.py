@@ -79,9 +79,9 @@ class MembershipChanger:
         steps = sorted(
             self.membership().steps, key=lambda step: (step.role is NodeRole.GONE, step.role)
         )
-        return next(filter(self._is_harmless, steps), None)
+        return next(filter(self._keeps_quorum, steps), None)
 
-    def _is_harmless(self, step: Members) -> bool:
+    def _keeps_quorum(self, step: Members) -> bool:
         membership = self.membership()
         if step.role is NodeRole.VOTER:
             return step.raft_id in membership.voters or self.witness.keeps_up(step.raft_id)

@@ -54,9 +54,9 @@ from tallystick_node.limits import (
     MAX_SIGNER_BYTES,
     MAX_VERIFY_BATCH_BYTES,
     SMALL_VERIFY_BYTES,
-    STRANGER_ALONE_BYTES,
+    NEW_CONNECTION_BATCH_BYTES,
     UNVERIFIED_BYTES,
-    USUAL_VERIFY_BYTES,
+    FAST_PATH_VERIFY_BYTES,
 )
 from tallystick_node.metrics import WritePathMetrics
 from tallystick_node.writing.group_commit import GroupCommit
@@ -193,8 +193,8 @@ class Pipeline:
         # Otherwise a client could fill the queues by sending and cancelling.
         future.add_done_callback(lambda _: self.connections.release(connection, size))
         submission = Submission(message, connection, future, self._loop.time())
-        if at_once and size <= SMALL_VERIFY_BYTES and self._is_alone(connection):
-            self._order_at_once(submission)
+        if at_once and size <= SMALL_VERIFY_BYTES and self._can_use_fast_path(connection):
+            self._order_fast_path(submission)
             return submission
         self._waiting.push(connection, submission, size)
         self._group_commit.arrived(len(self._waiting) + len(self._ready))
@@ -210,13 +210,13 @@ class Pipeline:
                 await self._verify_next()
             self._wake.clear()  # cleared last: it also signals that a batch is being verified
 
-    def _is_alone(self, connection: str) -> bool:
+    def _can_use_fast_path(self, connection: str) -> bool:
         """Returns whether a message may take the fast path: known sender and no other load."""
-        if self._wake.is_set() or self._group_commit.expects_company or not self.idle:
+        if self._wake.is_set() or self._group_commit.expects_more_messages or not self.idle:
             return False
         return self.proposer.may_propose and self.connections.standing(connection) is Standing.KNOWN
 
-    def _order_at_once(self, submission: Submission) -> None:
+    def _order_fast_path(self, submission: Submission) -> None:
         try:
             admission = self.verifier.check([submission.message], self.clock_ns())
             took_s = self._loop.time() - submission.arrived_s
@@ -249,7 +249,7 @@ class Pipeline:
             size = len(submission.message)
             its = self.connections.standing(submission.connection)
             alone = its in (Standing.SUSPECT, Standing.BARRED) or (
-                its is Standing.NEW and size > STRANGER_ALONE_BYTES
+                its is Standing.NEW and size > NEW_CONNECTION_BATCH_BYTES
             )
             if batch and (its is not standing or alone):
                 self._waiting.push_back(party, submission, size)
@@ -270,7 +270,7 @@ class Pipeline:
         if standing is Standing.BARRED:
             # It was queued before its connection was blocked.
             self._refuse(batch[0], Code.OVERLOADED)
-        elif standing is Standing.NEW and len(batch[0].message) > STRANGER_ALONE_BYTES:
+        elif standing is Standing.NEW and len(batch[0].message) > NEW_CONNECTION_BATCH_BYTES:
             await self._verify_stranger(batch[0], now_ns)
         else:
             messages = [submission.message for submission in batch]
@@ -278,8 +278,8 @@ class Pipeline:
             if size <= SMALL_VERIFY_BYTES:
                 admission = self.verifier.check(messages, now_ns)
             # Not with a backlog, where inline batches would starve the event loop.
-            elif size <= USUAL_VERIFY_BYTES and standing is Standing.KNOWN and not self._waiting:
-                admission = await self.verifier.check_usual(messages, now_ns)
+            elif size <= FAST_PATH_VERIFY_BYTES and standing is Standing.KNOWN and not self._waiting:
+                admission = await self.verifier.check_fast_path(messages, now_ns)
             else:
                 admission = await self.verifier.check_in_thread(messages, now_ns)
             for position, submission in enumerate(batch):

@@ -20,7 +20,7 @@ from tallystick_core import Admission, Kernel, verify_ed25519
 from tallystick_ledger.encoding.envelope import HEADER, SIGNATURE_DOMAIN
 from tallystick_ledger.limits import ENVELOPE_HEADER_BYTES, ENVELOPE_PREFIX_BYTES
 from tallystick_ledger.signing.ed25519_zip215 import is_canonical_point
-from tallystick_node.limits import STRANGER_SAMPLE
+from tallystick_node.limits import NEW_CONNECTION_SAMPLE
 
 SEED_BYTES = 32
 _KEY = HEADER.slice_of("signer")
@@ -49,7 +49,7 @@ class Verifier:
         *,
         threads: int,
         entropy: Callable[[int], bytes],
-        usual_threads: int = 1,
+        fast_path_threads: int = 1,
     ) -> None:
         """Creates the verifier and its thread pool.
 
@@ -58,11 +58,11 @@ class Verifier:
             threads: Maximum threads per batch inside the core.
             entropy: Returns unpredictable bytes. An attacker who could predict the batch
                 coefficients could make invalid signatures cancel out.
-            usual_threads: Threads for a batch that `check_usual` verifies on the event loop.
+            fast_path_threads: Threads for a batch that `check_fast_path` verifies on the event loop.
         """
         self._kernel = kernel
         self._threads = threads
-        self._usual_threads = usual_threads
+        self._usual_threads = fast_path_threads
         self._entropy = entropy
         self._executor = ThreadPoolExecutor(max_workers=1, thread_name_prefix="verify")
         self.signatures_verified = 0
@@ -81,7 +81,7 @@ class Verifier:
         loop = asyncio.get_running_loop()
         return await loop.run_in_executor(self._executor, self.check, messages, now_ns)
 
-    async def check_usual(self, messages: list[bytes], now_ns: int) -> Admission:
+    async def check_fast_path(self, messages: list[bytes], now_ns: int) -> Admission:
         """Fast path: like `check`, on the event loop unless the messages register keys.
 
         Key registrations take twenty times as long as payments, and can be resent at no cost.
@@ -98,9 +98,9 @@ class Verifier:
         """Checks a new connection's message, stopping early if a sample is all invalid."""
         admission = self._kernel.admit([message], now_ns)
         codes = memoryview(admission.codes(0)).cast("H")
-        if admission.ok_count(0) > 2 * STRANGER_SAMPLE:
+        if admission.ok_count(0) > 2 * NEW_CONNECTION_SAMPLE:
             candidates = [number for number, code in enumerate(codes) if not code]
-            drawn = {self._draw(candidates) for _ in range(STRANGER_SAMPLE)}
+            drawn = {self._draw(candidates) for _ in range(NEW_CONNECTION_SAMPLE)}
             self.signatures_verified += len(drawn)
             if not any(header_signature_holds(admission.envelope(0, each)) for each in drawn):
                 return UnknownSigner(admission, tuple(sorted(drawn)))

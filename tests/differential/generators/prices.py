@@ -273,7 +273,7 @@ def _beyond(
 
 
 def _may_come_late(world: World, row: HoldRow) -> bool:
-    return debts.may_come_late(world.state, row, world.state.terms[row.hold], final=True)
+    return debts.allows_late_capture(world.state, row, world.state.terms[row.hold], final=True)
 
 
 def _cost(

@@ -43,7 +43,7 @@ def a_debt_is_charged_again(patch: pytest.MonkeyPatch) -> None:
 
 
 def nothing_comes_late(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(debts, "may_come_late", lambda *_, **__: False)
+    patch.setattr(debts, "allows_late_capture", lambda *_, **__: False)
 
 
 def a_paid_claim_stays_open(patch: pytest.MonkeyPatch) -> None:
@@ -63,15 +63,15 @@ def limits_do_not_count_debts(patch: pytest.MonkeyPatch) -> None:
 
 
 def what_expires_on_debt_comes_back_at_once(patch: pytest.MonkeyPatch) -> None:
-    def no_longer_held(state: State, pin: bytes, rest: Amount) -> None:
+    def reduce_held_usage(state: State, pin: bytes, rest: Amount) -> None:
         hold = state.holds[HoldId(pin)]
         if rest == 0 and hold.rest > 0:
-            debts.give_back_rest(state, hold)
+            debts.release_uncharged_usage(state, hold)
         else:
             original(state, pin, rest)
 
-    original = spending.no_longer_held
-    patch.setattr(metering, "no_longer_held", no_longer_held)
+    original = spending.reduce_held_usage
+    patch.setattr(metering, "reduce_held_usage", reduce_held_usage)
 
 
 DEBT_MUTANTS: tuple[Callable[[pytest.MonkeyPatch], None], ...] = (

@@ -16,11 +16,11 @@ from tallystick_ledger.state_rows import HoldRow, KeyRow, TermsRow
 
 
 def a_suspended_owner_captures(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(metering, "check_not_kept", lambda *_: None)
+    patch.setattr(metering, "check_not_suspended_self_payment", lambda *_: None)
 
 
 def a_suspended_owner_redeems(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(channels, "check_not_kept", lambda *_: None)
+    patch.setattr(channels, "check_not_suspended_self_payment", lambda *_: None)
 
 
 def grants_of_a_suspended_account_go_on(patch: pytest.MonkeyPatch) -> None:
@@ -68,13 +68,13 @@ def one_line_takes_all_room(patch: pytest.MonkeyPatch) -> None:
 
 
 def late_captures_are_for_debts_alone(patch: pytest.MonkeyPatch) -> None:
-    original = debts.may_come_late
+    original = debts.allows_late_capture
 
-    def may_come_late(state: State, hold: HoldRow, terms: TermsRow | None, *, final: bool) -> bool:
+    def allows_late_capture(state: State, hold: HoldRow, terms: TermsRow | None, *, final: bool) -> bool:
         is_debt = terms is not None and terms.debt_limit > 0
         return is_debt and original(state, hold, terms, final=final)
 
-    patch.setattr(debts, "may_come_late", may_come_late)
+    patch.setattr(debts, "allows_late_capture", allows_late_capture)
 
 
 def all_that_is_used_may_come_back(patch: pytest.MonkeyPatch) -> None:

@@ -45,7 +45,7 @@ def it_comes_back_to_any_window(patch: pytest.MonkeyPatch) -> None:
 
 
 def what_is_paid_stays_on_hold(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(metering, "no_longer_held", lambda *_: None)
+    patch.setattr(metering, "reduce_held_usage", lambda *_: None)
 
 
 def days_are_those_of_utc(patch: pytest.MonkeyPatch) -> None:

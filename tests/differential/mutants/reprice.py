@@ -16,19 +16,19 @@ from tallystick_ledger.state_rows import CorrectionRow
 
 
 def a_new_price_forgets_what_was_given_back(patch: pytest.MonkeyPatch) -> None:
-    def what_goes_back(row: CorrectionRow, repriced: int) -> Amount:
+    def reprice_refund_amount(row: CorrectionRow, repriced: int) -> Amount:
         require(row.amount - row.corrected > repriced, Code.PRICE_NOT_LOWER)
         return Amount(row.amount - repriced)
 
-    patch.setattr(corrections, "_what_goes_back", what_goes_back)
+    patch.setattr(corrections, "_reprice_refund", reprice_refund_amount)
 
 
 def the_same_price_again_is_done(patch: pytest.MonkeyPatch) -> None:
-    def what_goes_back(row: CorrectionRow, repriced: int) -> Amount:
+    def reprice_refund_amount(row: CorrectionRow, repriced: int) -> Amount:
         require(row.amount - row.corrected >= repriced, Code.PRICE_NOT_LOWER)
         return Amount(row.amount - row.corrected - repriced)
 
-    patch.setattr(corrections, "_what_goes_back", what_goes_back)
+    patch.setattr(corrections, "_reprice_refund", reprice_refund_amount)
 
 
 def what_no_card_priced_is_priced_now(patch: pytest.MonkeyPatch) -> None:

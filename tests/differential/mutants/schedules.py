@@ -11,7 +11,7 @@ AT_ONCE = MAX_U64
 
 def forget(patch: pytest.MonkeyPatch, name: str, before: int) -> None:
     """Patches all states to prune a schedule's rows up to a cutoff, regardless of the time."""
-    original = State._begin_orders
+    original = State._make_schedules
 
     def begin_orders(state: State) -> None:
         original(state)
@@ -19,4 +19,4 @@ def forget(patch: pytest.MonkeyPatch, name: str, before: int) -> None:
         due = schedule.due
         patch.setattr(schedule, "due", lambda _: due(before))
 
-    patch.setattr(State, "_begin_orders", begin_orders)
+    patch.setattr(State, "_make_schedules", begin_orders)

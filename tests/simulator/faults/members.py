@@ -9,7 +9,7 @@ from tests.simulator.scenes import members
 
 from tallystick_ledger.governance.membership import Membership
 from tallystick_node.consensus.actions import Persist
-from tallystick_node.consensus.elections import Candidature
+from tallystick_node.consensus.elections import CampaignGuard
 from tallystick_node.consensus.leader_eligibility import LeaderEligibility
 from tallystick_node.consensus.pending_writes import Writes
 from tallystick_node.consensus.replica import Replica
@@ -20,7 +20,7 @@ from tallystick_node.throttle import Throttle
 
 @planted(says="knows to be replaced", scene=members.a_voter_has_a_slow_kernel)
 def guard_1_nodes_stand_before_they_know_who_votes(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(Candidature, "is_allowed", lambda _: True)
+    patch.setattr(CampaignGuard, "is_allowed", lambda _: True)
 
 
 @planted(says="durable on . of 3 disks", scene=members.a_change_waits_for_the_kernel)
@@ -40,7 +40,7 @@ def guard_3_the_core_hears_later_who_votes(patch: pytest.MonkeyPatch) -> None:
 
 @planted(says="knows to be replaced", scene=members.a_candidate_hears_of_a_change)
 def guard_4_a_candidate_counts_on(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(Candidature, "end", lambda _: None)
+    patch.setattr(CampaignGuard, "end", lambda _: None)
 
 
 @planted(says="applied another entry", scene=members.two_restart_with_old_members)

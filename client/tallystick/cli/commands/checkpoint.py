@@ -50,7 +50,7 @@ def checkpoint(
         try:
             note = opened.client.proofs.checkpoint(since=before, quorum=quorum)
         except LedgerRestored as error:
-            raise _begun_anew(
+            raise _save_restore_evidence(
                 file, error, opened.client.proofs.checkpoint(quorum=quorum)
             ) from error
         except LedgerForked as error:
@@ -108,7 +108,7 @@ def _kept(file: Path, history: History) -> Note | None:
     return note
 
 
-def _begun_anew(file: Path, error: LedgerRestored, note: Note) -> CommandFailed:
+def _save_restore_evidence(file: Path, error: LedgerRestored, note: Note) -> CommandFailed:
     """Saves the evidence of a restore from backup and returns the error to raise.
 
     The error occurs only once, because the next run compares against the new checkpoint.

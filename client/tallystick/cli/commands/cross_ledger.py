@@ -93,7 +93,7 @@ def transfer(
             if terms.dry_run:
                 options.print(offer)
                 return
-            if at_most is None and not spend and _is_disguised(opened, payee, route):
+            if at_most is None and not spend and _has_misleading_symbol(opened, payee, route):
                 raise InvalidArgument(
                     f"The payee's {payee.symbol} costs more than your unit with the same symbol: "
                     f"{offer.summary}",
@@ -222,7 +222,7 @@ def _offer(opened: Session, account: AccountId, payee: Introduction, route: Rout
     return Report(data, f"{gets} for {route.payee} cost {price}.", facts)
 
 
-def _is_disguised(opened: Session, payee: Introduction, route: Route) -> bool:
+def _has_misleading_symbol(opened: Session, payee: Introduction, route: Route) -> bool:
     """Returns whether both units share a symbol but the rate is worse than 1:1.
 
     This can mislead the payer, because the payee chooses the symbol and decimals in its

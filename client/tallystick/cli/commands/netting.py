@@ -101,7 +101,7 @@ def settle(options: Options, unit: _Unit) -> None:
     with options.session(sends=True, owner=issuer_of(unit)) as opened:
         unit_id = opened.book.unit(unit)
         state = _state(opened, unit_id)
-        receipt = _settled_or_told(opened, unit, state)
+        receipt = _settle_naming_blocker(opened, unit, state)
         window = state.unit.open_window - 1
         net = opened.written(state.closed_moved, state.unit.settlement_unit)
     share = _ratio(state.closed_moved, state.closed_gross)
@@ -166,7 +166,7 @@ def show(
     )
 
 
-def _settled_or_told(opened: Session, unit: str, state: NettingState) -> Receipt:
+def _settle_naming_blocker(opened: Session, unit: str, state: NettingState) -> Receipt:
     """Settles the closed window, naming the responsible member if that fails."""
     try:
         return opened.client.netting.settle_window(state.unit.unit, state)

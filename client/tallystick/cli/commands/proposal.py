@@ -149,10 +149,10 @@ def describe(opened: Session, order: Order) -> str:
         return f"{record.operation.name.lower()} the account {account}, order {record.reference}"
     if isinstance(record, Node):
         return _node(opened, record)
-    return _for_the_ledger(record) or str(record_phrase(record, Names.of(opened)))
+    return _describe_ledger_setting(record) or str(record_phrase(record, Names.of(opened)))
 
 
-def _for_the_ledger(record: Record | Raw) -> str:
+def _describe_ledger_setting(record: Record | Raw) -> str:
     """Describes a record that changes a ledger-wide setting. Returns "" for others."""
     if isinstance(record, Zone):
         return f"publish version {record.version} of the time zone {record.name}"

@@ -140,7 +140,7 @@ def verify(
     for path, (found, origin), ledger in zip(files, read, ledgers, strict=True):
         endorsement = _endorsed(path, found, trusted.history(ledger, among, members), quorum)
         for decisions in files_of(ledger, among, restored, origin_in_restored):
-            _require_left(found, decisions, ledger)
+            _require_not_discarded(found, decisions, ledger)
         usage = cached_usage(trusted.directory, found, origin)
         checked.append(
             _Checked(path, found, endorsement, trusted.name(ledger), trusted.names(ledger), usage)
@@ -254,7 +254,7 @@ def _pair(one: _Checked, other: _Checked) -> Report:
     return Report(data, "Verified: paid once, end to end.", facts)
 
 
-def _require_left(receipt: SignedReceipt, file: Path, genesis: Genesis) -> None:
+def _require_not_discarded(receipt: SignedReceipt, file: Path, genesis: Genesis) -> None:
     """Raises `CommandFailed` if a restore from backup discarded the receipt's record.
 
     Raises `InvalidArgument` if `file` contains no valid restore decision.

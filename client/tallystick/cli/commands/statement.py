@@ -36,7 +36,7 @@ from tallystick_ledger.ids import AccountId
 app = typer.Typer(help="Show what accounts received and paid in a period.")
 
 # Breakdowns that are omitted if no posting has a value for them.
-_SILENT_IF_NONE: Final = frozenset({"source", "end_state", "card", "grant", "model"})
+_OPTIONAL_BREAKDOWNS: Final = frozenset({"source", "end_state", "card", "grant", "model"})
 
 
 @app.command()
@@ -124,7 +124,7 @@ def _table(
     """
     sheet = Sheet(made, names, texts, period.zone)
     keys = [
-        by for by in BREAKDOWNS if by not in _SILENT_IF_NONE or (details and any(made.flows[by]))
+        by for by in BREAKDOWNS if by not in _OPTIONAL_BREAKDOWNS or (details and any(made.flows[by]))
     ]
     return Table(
         ("", "count>", "in>", "out>", "on hold>"),

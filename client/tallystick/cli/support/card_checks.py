@@ -17,7 +17,7 @@ from tallystick_ledger import limits
 NS_PER_S: Final = 1_000_000_000
 # The notice period starts when the ledger receives the card, so a request for the minimum notice is
 # padded by this allowance for the delay.
-_ON_THE_WAY_S: Final = 10.0
+_SUBMIT_DELAY_S: Final = 10.0
 
 
 def notice(seconds: float) -> float:
@@ -33,7 +33,7 @@ def notice(seconds: float) -> float:
             "publication.",
             advice=f"Pass --in {least:g}, or omit the option.",
         )
-    return max(seconds, least + _ON_THE_WAY_S)
+    return max(seconds, least + _SUBMIT_DELAY_S)
 
 
 def check_doubts(book: PriceCatalog, card: Card, models: Sequence[str], *, doubtful: bool) -> None:

@@ -239,7 +239,7 @@ def _open(profile: Path | None, key: Path | None) -> Client:
     try:
         return Client.from_profile(profile, key=key)
     except ConfigurationError:
-        signer = _known_to_ledger(profile, key)
+        signer = _signer_from_ledger(profile, key)
         if signer is None:
             raise
         return Client.from_profile(profile, key=signer)
@@ -263,7 +263,7 @@ def _signs_for(client: Client, signer: Signer) -> bool:
     return False
 
 
-def _known_to_ledger(profile: Path | None, key: Path | None) -> Signer | None:
+def _signer_from_ledger(profile: Path | None, key: Path | None) -> Signer | None:
     """Builds a signer for a key file that has no principal, by asking the ledger.
 
     Returns None if the file names a principal, the key is not registered, or no node is reachable.

@@ -222,7 +222,7 @@ def read_answer(path: Path, options: ResponseOptions | None = None) -> Reading:
     options = options or ResponseOptions()
     text = read_text(path, error_type=InvalidArgument)
     try:
-        body = _one_answer(text)
+        body = _parse_single_response(text)
     except SavedTextError as error:
         raise InvalidArgument(f"Failed to read {path}: {error}.") from error
     try:
@@ -242,7 +242,7 @@ _ADVICE: Final = {
 }
 
 
-def _one_answer(text: str) -> dict[str, Any]:
+def _parse_single_response(text: str) -> dict[str, Any]:
     """Parses one API response, given as a JSON object or as server-sent events.
 
     Raises:

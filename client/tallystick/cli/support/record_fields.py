@@ -63,11 +63,11 @@ def text_of(fields: dict[str, Any]) -> str:
     return "  ".join(
         f"{name}={value}"
         for name, value in fields.items()
-        if _says_something(value) and not name.endswith(TEXT_SUFFIX)
+        if _is_non_default(value) and not name.endswith(TEXT_SUFFIX)
     )
 
 
-def _says_something(value: object) -> bool:
+def _is_non_default(value: object) -> bool:
     if isinstance(value, str):
         return bool(value.strip("0"))
     return value not in (0, False, None)

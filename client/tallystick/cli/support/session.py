@@ -93,7 +93,7 @@ class Session:
                 f"{holder} {held}, not {amount.symbol}.", advice=f"Give the amount in {held}."
             )
         if not amount.symbol and amount.steps and self.asks:
-            _ask_about_steps(amount.steps, unit, measure)
+            _confirm_minor_units(amount.steps, unit, measure)
         return amount
 
     def amount_with_unit(self, words: Sequence[str]) -> ParsedAmount:
@@ -325,7 +325,7 @@ def _in_steps(steps: int, unit: UnitId | None) -> str:
     return f"{steps} smallest step{'' if steps == 1 else 's'}{of_unit}"
 
 
-def _ask_about_steps(steps: int, unit: UnitId | None, measure: Measure | None) -> None:
+def _confirm_minor_units(steps: int, unit: UnitId | None, measure: Measure | None) -> None:
     """Warns or prompts on a terminal that an amount without a unit is in minor units.
 
     Raises `typer.Abort` if the user declines.

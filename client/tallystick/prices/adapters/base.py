@@ -20,7 +20,7 @@ _INDEX: Final = re.compile(r"\[[0-9]+\]")
 # Matches an integer such as `60.0`, from SDKs that parse all numbers as floats.
 _WHOLE: Final = re.compile(r"([0-9]{1,15})\.0")
 _CAPITAL: Final = re.compile(r"(?<=[a-z])(?=[A-Z])")
-_USUAL_TIERS: Final = frozenset(
+_DEFAULT_TIERS: Final = frozenset(
     {"", "default", "auto", "on_demand", "unspecified", "traffic_type_unspecified", STANDARD}
 )
 _TIERS: Final = {
@@ -306,4 +306,4 @@ def agreed(*stated: tuple[Counts, str]) -> int:
 def tier_of(stated: str) -> str:
     """Maps a service tier to its price list name. Unknown names are lowercased."""
     name = stated.rpartition(".")[2].lower()  # Python enums print as `TrafficType.FLEX`
-    return STANDARD if name in _USUAL_TIERS else _TIERS.get(name, name)
+    return STANDARD if name in _DEFAULT_TIERS else _TIERS.get(name, name)

@@ -45,7 +45,7 @@ def _inside(body: Mapping[str, object]) -> Iterator[tuple[object, bool]]:
     response, result = body.get("response"), body.get("result")
     if isinstance(response, Mapping) and str(body.get("type", "")).startswith("response."):
         yield response, False
-    elif isinstance(response, Mapping) and _is_of_a_batch(body, response):
+    elif isinstance(response, Mapping) and _is_batch_result(body, response):
         yield response.get("body", response), True
     if "recordId" in body:
         yield body.get("modelOutput"), True
@@ -56,7 +56,7 @@ def _inside(body: Mapping[str, object]) -> Iterator[tuple[object, bool]]:
         yield result, False
 
 
-def _is_of_a_batch(body: Mapping[str, object], response: Mapping[str, object]) -> bool:
+def _is_batch_result(body: Mapping[str, object], response: Mapping[str, object]) -> bool:
     """Returns whether `body` is a batch result, as opposed to a similar request log."""
     if "custom_id" in body:
         return True

@@ -245,8 +245,8 @@ impl State {
         let now_ns = self.min_next_timestamp_ns;
         let is_open = hold.ended_at_ns == 0 && hold.expires_at_ns >= now_ns;
         let grace_ns = self.card_memory.grace_ns();
-        let may_come_late = hold.may_come_late(Some(terms), &self.rules);
-        let may_pay = is_open || may_come_late && hold.is_late_payable(grace_ns, now_ns);
+        let allows_late_capture = hold.allows_late_capture(Some(terms), &self.rules);
+        let may_pay = is_open || allows_late_capture && hold.is_late_payable(grace_ns, now_ns);
         let card = self.cards.find_row(terms.card);
         let has_prices = if terms.is_quote {
             self.quotes.find(terms.card).is_some()

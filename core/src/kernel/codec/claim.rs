@@ -34,7 +34,7 @@ impl State {
             ended_at_ns: row.ended_at_ns,
             status: row.status,
         };
-        self.require_pinnable(claim.payer, claim.payee)?;
+        self.require_reservable_pair(claim.payer, claim.payee)?;
         require(
             claim.checked_rest().is_some(),
             "claim's paid and waived amounts exceed its total",

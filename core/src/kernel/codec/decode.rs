@@ -17,8 +17,8 @@ use crate::format::{
     RowError, Rules, Scope, ZERO_ID,
 };
 use crate::kernel::rows::{
-    is_destination, Account, CardMemory, Channel, Citation, Correction, Dispute, Hold, Key, LiveId,
-    Mandate, Name, PriceLine, Reference, Slot, Unit,
+    is_destination, Account, CardRetention, Channel, Citation, Correction, Dispute, Hold, Key,
+    LiveId, Mandate, Name, PriceLine, Reference, Slot, Unit,
 };
 use crate::kernel::state::State;
 
@@ -40,7 +40,7 @@ struct Pending {
 /// Decodes and validates a complete set of state rows.
 pub fn decode(mut rows: &[u8], genesis: &Genesis) -> Result<State, RowError> {
     let mut state = State {
-        card_memory: CardMemory::of(genesis),
+        card_memory: CardRetention::of(genesis),
         rules: Rules::of(genesis.rules_version).unwrap_or_default(),
         log_version: genesis.rules_version,
         ..State::default()
@@ -265,7 +265,7 @@ impl State {
             destination: Slot::MAX,
             shares: Slot::MAX,
         };
-        self.require_pinnable(hold.payer, hold.payee)?;
+        self.require_reservable_pair(hold.payer, hold.payee)?;
         require(
             hold.created_at_ns < hold.expires_at_ns,
             "hold does not expire after its creation time",
@@ -306,7 +306,7 @@ impl State {
             status: row.status,
             ended_at_ns: row.ended_at_ns,
         };
-        self.require_pinnable(channel.payer, channel.payee)?;
+        self.require_reservable_pair(channel.payer, channel.payee)?;
         let payer = self.accounts.get(channel.payer).owner;
         let key = self.keys.find_row(channel.key);
         // The key may have been pruned.
@@ -378,7 +378,7 @@ impl State {
 
     fn require_cited(&self, cited: &Citation) -> Decoded {
         require(cited.sequence > 0, "cited sequence number is zero")?;
-        self.require_pinnable(cited.payer, cited.payee)
+        self.require_reservable_pair(cited.payer, cited.payee)
     }
 
     fn decode_correction(&mut self, row: &[u8]) -> Decoded {

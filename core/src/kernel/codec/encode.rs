@@ -263,7 +263,7 @@ impl State {
         }
         self.write_orders(sink);
         self.write_admissions(sink);
-        self.write_late_keys(sink);
+        self.write_quote_and_pruned_keys(sink);
         self.write_reference_window(sink);
         self.write_third_version(sink);
         self.write_nodes(sink);
@@ -302,7 +302,7 @@ impl State {
     }
 
     fn keys_in_line(&self) -> Vec<&Key> {
-        let mut keys: Vec<_> = self.keys.rows().filter(|row| row.is_in_line()).collect();
+        let mut keys: Vec<_> = self.keys.rows().filter(|row| row.has_lineage()).collect();
         keys.sort_unstable_by_key(|row| row.key);
         keys
     }
@@ -347,7 +347,7 @@ impl State {
             self.admissions.len(),
         ]);
         let counts = counts
-            .chain(self.late_key_counts())
+            .chain(self.quote_and_pruned_key_counts())
             .chain([usize::from(self.reference_window.is_some())])
             .chain([usize::from(self.third_version.is_some())])
             .chain(self.node_counts())

@@ -220,6 +220,6 @@ impl State {
 
     /// Returns the number of keys that have a lineage row.
     pub fn line_count(&self) -> usize {
-        self.keys.rows().filter(|key| key.is_in_line()).count()
+        self.keys.rows().filter(|key| key.has_lineage()).count()
     }
 }

@@ -8,7 +8,7 @@ pub mod grant;
 pub mod limit;
 pub mod netting;
 pub mod nodes;
-pub mod order;
+pub mod proposal;
 pub mod quote;
 pub mod recovery;
 pub mod row;

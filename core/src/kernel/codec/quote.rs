@@ -70,12 +70,12 @@ impl State {
     }
 
     /// Returns the row counts of the `QUOTE_KEY` and `FORGOTTEN_KEY` tables.
-    pub fn late_key_counts(&self) -> [usize; 2] {
+    pub fn quote_and_pruned_key_counts(&self) -> [usize; 2] {
         [self.signed_quotes().count(), self.forgotten_keys.len()]
     }
 
     /// Writes the rows of the `QUOTE_KEY` and `FORGOTTEN_KEY` tables.
-    pub fn write_late_keys(&self, sink: &mut impl FnMut(&[u8])) {
+    pub fn write_quote_and_pruned_keys(&self, sink: &mut impl FnMut(&[u8])) {
         let mut quotes: Vec<_> = self.signed_quotes().collect();
         quotes.sort_unstable_by_key(|row| row.id);
         for quote in quotes {

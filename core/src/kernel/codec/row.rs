@@ -58,7 +58,7 @@ impl State {
     }
 
     /// Checks that two accounts differ, share a unit and are not issuance or grant accounts.
-    pub(super) fn require_pinnable(&self, payer: Slot, payee: Slot) -> Decoded {
+    pub(super) fn require_reservable_pair(&self, payer: Slot, payee: Slot) -> Decoded {
         let (a, b) = (self.accounts.get(payer), self.accounts.get(payee));
         let special = account_flag::ISSUANCE | account_flag::GRANT;
         require(

@@ -22,7 +22,7 @@ use crate::format::limits::RULES_VERSION;
 use crate::format::{u16_at, u64_at, Genesis, Hash32, RowError};
 use crate::kernel::codec::decode::decode;
 use crate::kernel::rules::kernel::Kernel;
-use crate::kernel::rules::leaf::ResultRoots;
+use crate::kernel::rules::log_leaf::ResultRoots;
 use crate::tree::Frontier;
 
 const MAGIC: &[u8; 4] = b"TSCK";

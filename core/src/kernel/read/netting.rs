@@ -70,7 +70,7 @@ impl Kernel {
             .flat_map(|window| {
                 window.map_or([0; 2], |(pairs, positions)| match reader {
                     None => figures_of(pairs, positions),
-                    Some(_) => figures_within(row.by_account(pairs), positions, is_visible),
+                    Some(_) => window_totals_within(row.by_account(pairs), positions, is_visible),
                 })
             })
             .flat_map(u128::to_le_bytes)
@@ -94,7 +94,7 @@ impl Kernel {
 }
 
 /// Returns the gross and moved totals of the accounts that `is_within` selects.
-fn figures_within(
+fn window_totals_within(
     pairs: impl Iterator<Item = (Pair, u128)>,
     positions: &[Position],
     is_within: impl Fn(Slot) -> bool,

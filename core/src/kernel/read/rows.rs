@@ -95,7 +95,7 @@ impl Kernel {
             }
             table::LINE => {
                 let row = state.keys.find_row(key.try_into().ok()?)?;
-                row.is_in_line().then(|| state.line_row(row))?.into()
+                row.has_lineage().then(|| state.line_row(row))?.into()
             }
             table::ZONE => state.zone_row(&id(), state.zones.get(&id())?).into(),
             table::LIST => state.list_row(state.lists.find_row(id())?),

@@ -1,6 +1,6 @@
 //! In-memory rows for units and accounts.
 
-use super::exact::{broken, sum};
+use super::checked_math::{broken, sum};
 use super::table::{keyed, Row, Slot};
 use crate::format::{account_flag, Id16};
 

@@ -209,7 +209,7 @@ const DRAFT_LIFETIME_NS: u64 = 86_400_000_000_000;
 
 /// How long a superseded rate card is retained: until no hold can need it.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct CardMemory {
+pub struct CardRetention {
     superseded_ns: u64,
     /// Minimum time after its expiry for which a hold may still need its card.
     grace_ns: u64,
@@ -223,7 +223,7 @@ pub fn grace_ns(genesis: &Genesis, rules: &Rules) -> u64 {
     LATE_CAPTURE_NS.min(genesis.hold_retention_ns)
 }
 
-impl CardMemory {
+impl CardRetention {
     pub fn of(genesis: &Genesis) -> Self {
         let lifetime_ns = genesis.hold_max_lifetime_ns;
         Self {

@@ -1,6 +1,6 @@
 //! The in-memory row for claims.
 
-use super::exact::broken;
+use super::checked_math::broken;
 use super::table::Slot;
 use crate::format::{ClaimStatus, Id16};
 

@@ -1,6 +1,6 @@
 //! In-memory rows for grants, ID lists and the grant-funded shares of holds.
 
-use super::exact::difference;
+use super::checked_math::difference;
 use super::table::{keyed, Row, Slot};
 use crate::format::limits::MAX_SHARES;
 use crate::format::{GrantStatus, Id16};

@@ -1,7 +1,7 @@
 //! In-memory rows for holds and payment channels.
 
 use super::card::Terms;
-use super::exact::{difference, sum};
+use super::checked_math::{difference, sum};
 use super::table::{keyed, Row, Slot};
 use crate::format::rows::DestinationRow;
 use crate::format::{ChannelStatus, HoldStatus, Id16, Key32, Overrun, Rules};
@@ -104,7 +104,7 @@ impl Hold {
     }
 
     /// Returns whether the hold has expired but its terms allow a late capture.
-    pub fn may_come_late(&self, terms: Option<&Terms>, rules: &Rules) -> bool {
+    pub fn allows_late_capture(&self, terms: Option<&Terms>, rules: &Rules) -> bool {
         let may_charge = terms.is_some_and(|terms| match terms.overrun {
             Overrun::Debt => true,
             Overrun::Cap => rules.caps_come_late,

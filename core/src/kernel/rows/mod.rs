@@ -6,47 +6,48 @@
 
 pub mod account;
 pub mod card;
+pub mod checked_math;
 pub mod claim;
 pub mod correction;
-pub mod exact;
+pub mod debt_matrix;
+pub mod dedup_rows;
+pub mod dedup_window;
+pub mod dispute_index;
 pub mod grant;
+pub mod group_index;
 pub mod hold;
 pub mod limit;
 pub mod mandate;
 pub mod netting;
-pub mod order;
-pub mod pairs;
-pub mod party;
-pub mod portion;
+pub mod principal;
+pub mod pro_rata;
+pub mod proposal;
 pub mod queue;
 pub mod quote;
 pub mod recovery;
-pub mod remembered;
-pub mod roll;
 pub mod schedule;
 pub mod table;
-pub mod waiting;
-pub mod window;
 
 pub use account::{Account, Unit};
 pub use card::{
-    grace_ns, is_ascending, minute_of_week, Card, CardLife, CardMemory, Permitted, PriceLine, Terms,
+    grace_ns, is_ascending, minute_of_week, Card, CardLife, CardRetention, Permitted, PriceLine,
+    Terms,
 };
+pub use checked_math::{broken, difference, product, sum};
 pub use claim::Claim;
 pub use correction::{Citation, Correction, Dispute};
-pub use exact::{broken, difference, product, sum};
+pub use debt_matrix::{Cut, Pairs, Place, Places, Rest};
+pub use dedup_rows::{LiveId, Reference};
+pub use dispute_index::Waiting;
 pub use grant::{Earmarks, Grant, GrantLife, List, RelationKey, Share, Shares};
+pub use group_index::Roll;
 pub use hold::{is_destination, Channel, Hold, Pin};
 pub use limit::{Limit, LimitKey, Mark, Zone, OFFSET_BIAS_S};
 pub use mandate::Mandate;
 pub use netting::{ClosedWindow, Member, Netting, OpenWindow, Pair, Position, SettledWindow, Side};
-pub use order::Order;
-pub use pairs::{Cut, Pairs, Place, Places, Rest};
-pub use party::{Key, Name, Principal};
+pub use principal::{Key, Name, Principal};
+pub use proposal::Order;
 pub use quote::{Exchange, Quote, QuoteLine};
 pub use recovery::{Recoveries, Recovery};
-pub use remembered::{LiveId, Reference};
-pub use roll::Roll;
 pub use schedule::{Schedule, NEVER};
 pub use table::{Row, Slot, Table};
-pub use waiting::Waiting;

@@ -6,11 +6,11 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::OnceLock;
 
+use super::checked_math::broken;
 use super::correction::Dispute;
-use super::exact::broken;
-use super::pairs::{Pairs, Place};
+use super::debt_matrix::{Pairs, Place};
+use super::dispute_index::{Forgotten, Waiting};
 use super::table::Slot;
-use super::waiting::{Forgotten, Waiting};
 use crate::format::{DisputeStatus, Hash32};
 
 /// (debtor account, creditor account).

@@ -20,7 +20,7 @@ use std::sync::Arc;
 
 use hashbrown::{DefaultHashBuilder, HashTable};
 
-use super::exact::broken;
+use super::checked_math::broken;
 use crate::format::{Id16, Key32};
 
 /// The index of a row in its table, stable until the row is removed.

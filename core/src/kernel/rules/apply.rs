@@ -4,13 +4,13 @@ use super::citation::Citations;
 use super::effect::Effects;
 use super::envelope::{Placed, Results, Run, Verdict};
 use super::kernel::Kernel;
-use super::leaf::{leaf_bytes, LeafFields};
-use super::voucher::CheckedVouchers;
+use super::log_leaf::{leaf_bytes, LeafFields};
+use super::voucher_batch::CheckedVouchers;
 use crate::format::limits::{HEADER_BYTES, LEAF_BYTES, MAX_SWEPT, RESULT_BYTES};
 use crate::format::records::Name;
 use crate::format::rows::ChangeOverRow;
 use crate::format::{
-    approval_bytes, check_grid_shape, kind, object_id, read_upgrade, u16_at, BlockEnvelope,
+    approval_bytes, check_record_structure, kind, object_id, read_upgrade, u16_at, BlockEnvelope,
     BlockView, Code, Hash32, Head, Heads, Id16, RecordView, Records, Rules, THIRD, ZERO_ID,
 };
 use crate::kernel::rows::{broken, Slot};
@@ -76,7 +76,7 @@ struct Given<'a> {
 /// Returns the SHA-256 hash of each envelope header, computed as one batch.
 fn header_digests(block: BlockView<'_>) -> Vec<Hash32> {
     let headers = block.envelopes().map(|each| *each.view.header().bytes());
-    tree::plain_hashes(headers.collect::<Vec<_>>().as_flattened(), HEADER_BYTES)
+    tree::unprefixed_hashes(headers.collect::<Vec<_>>().as_flattened(), HEADER_BYTES)
 }
 
 impl Kernel {
@@ -134,7 +134,7 @@ impl Kernel {
         }
         self.state.has_new_nodes = false;
         if self.state.rules.nodes_change && self.state.nodes.is_empty() {
-            self.state.found_nodes(&self.genesis);
+            self.state.init_node_table(&self.genesis);
         }
         self.state.prune(&self.genesis, timestamp_ns);
         self.state.gather.begin_block(first_sequence);
@@ -258,7 +258,7 @@ impl Kernel {
             if envelope.view.header().ledger_id() != &self.genesis.ledger_id {
                 return refuse(format!("envelope {number} is for a different ledger"));
             }
-            if let Err(refusal) = check_grid_shape(envelope.view) {
+            if let Err(refusal) = check_record_structure(envelope.view) {
                 return refuse(format!("envelope {number}: {refusal}"));
             }
         }

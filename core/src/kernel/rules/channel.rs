@@ -2,10 +2,10 @@
 
 use super::effect::{Cause, Effects};
 use super::input::{
-    check_between, check_credit_room, check_funds, check_not_kept, check_open_account, check_room,
-    check_usable, require, Input, Outcome,
+    check_between, check_credit_room, check_funds, check_not_suspended_self_payment,
+    check_open_account, check_room, check_usable, require, Input, Outcome,
 };
-use super::spending::{check_limits, Pinning};
+use super::limit_usage::{check_limits, Pinning};
 use crate::format::limits::MIN_CHALLENGE_NS;
 use crate::format::{records, signed_by, ChannelStatus, Code, Group, Id16, Key32, Scope, Voucher};
 use crate::kernel::rows::{difference, sum, Channel, Slot};
@@ -152,7 +152,7 @@ pub fn voucher(state: &mut State, effects: &mut Effects, input: &Input<'_>) -> O
     require(!channel.is_over(input.t), Code::ChannelEnded)?;
     let payee = state.accounts.get(channel.payee);
     check_open_account(payee)?;
-    check_not_kept(state, state.accounts.get(channel.payer), payee)?;
+    check_not_suspended_self_payment(state, state.accounts.get(channel.payer), payee)?;
     require(cumulative >= channel.highest, Code::VoucherLowered)?;
     let keyed = KeyedVoucher {
         key: channel.key,
@@ -183,7 +183,7 @@ pub fn voucher(state: &mut State, effects: &mut Effects, input: &Input<'_>) -> O
         ..channel
     };
     state.change_channel(party.slot, paid);
-    state.no_longer_held(channel.id, channel.payer, paid.rest());
+    state.reduce_held_usage(channel.id, channel.payer, paid.rest());
     let pin = (&channel).into();
     effects.push(state, Cause::Voucher, input.index, pin, payable);
     Ok(())

@@ -3,14 +3,14 @@
 use super::citation::Cited;
 use super::effect::{Cause, Effects, Source};
 use super::input::{check_credit_room, check_funds, check_open_account, require, Input, Outcome};
-use super::priced::{self, Agreed, Prices, Usage};
-use super::spending::check_returns;
+use super::limit_usage::check_returns;
+use super::pricing::{self, Agreed, Prices, Usage};
 use crate::format::limits::{CORRECTION_WINDOW_NS, MAX_WAITING_DISPUTES, MIN_DISPUTE_NS};
 use crate::format::records::{self, DisputeAnswer, Refund, Reprice};
 use crate::format::{
     account_flag, id16_at, signed_by, Code, DisputeStatus, Group, Head, Id16, ZERO_ID,
 };
-use crate::kernel::rows::portion::split;
+use crate::kernel::rows::pro_rata::split;
 use crate::kernel::rows::{
     broken, difference, sum, Account, Citation, Correction, Dispute, Pin, Slot,
 };
@@ -42,7 +42,7 @@ pub fn refund(state: &mut State, effects: &mut Effects, input: &Input<'_>) -> Ou
     let payee = state.accounts.get(cited.payee);
     require(payee.owner == input.principal, Code::NotPayee)?;
     check_window(input, cited)?;
-    check_can_give_back(payer, payee)?;
+    check_refundable(payer, payee)?;
     let row = corrected_so_far(state, cited);
     check_ceiling(&row, amount)?;
     check_correction_cap(state, input, &row)?;
@@ -92,7 +92,7 @@ pub fn dispute(state: &mut State, input: &Input<'_>) -> Outcome {
     let was_rejected =
         |before: Dispute| before.is_repeated || before.status != DisputeStatus::Accepted;
     let is_repeated = state.rules.disputes_hold_once && before.is_some_and(was_rejected)
-        || state.rules.netting_is_bounded && has_enough_disputes(state, &cited);
+        || state.rules.netting_is_bounded && is_at_dispute_limit(state, &cited);
     let count = state.principals.get(input.principal).dispute_count;
     let has_room = before.is_some() || count < input.genesis.cap_references;
     require(has_room, Code::CapExceeded)?;
@@ -112,7 +112,7 @@ pub fn dispute(state: &mut State, input: &Input<'_>) -> Outcome {
 }
 
 /// Returns whether the payer has the maximum number of disputes delaying netting.
-fn has_enough_disputes(state: &State, cited: &Citation) -> bool {
+fn is_at_dispute_limit(state: &State, cited: &Citation) -> bool {
     let unit = state.accounts.get(cited.payer).unit;
     state.netting.get(&unit).is_some_and(|netting| {
         let own = netting.waiting.of_payer(cited.payer);
@@ -151,7 +151,7 @@ pub fn dispute_answer(state: &mut State, effects: &mut Effects, input: &Input<'_
         });
         return Ok(());
     }
-    check_can_give_back(payer, payee)?;
+    check_refundable(payer, payee)?;
     let row = corrected_so_far(state, &asked.cited);
     check_ceiling(&row, amount)?;
     check_correction_cap(state, input, &row)?;
@@ -199,10 +199,10 @@ pub fn reprice(state: &mut State, effects: &mut Effects, input: &Input<'_>) -> O
     let payer = state.accounts.get(cited.payer);
     let payee = state.accounts.get(cited.payee);
     require(payee.owner == input.principal, Code::NotPayee)?;
-    let card = priced::published_card(state, repriced.card)?;
+    let card = pricing::published_card(state, repriced.card)?;
     check_window(input, &cited)?;
     require(found.card != ZERO_ID, Code::CitedNotPriced)?;
-    check_can_give_back(payer, payee)?;
+    check_refundable(payer, payee)?;
     require(payee.owner == card.owner, Code::NotProvider)?;
     require(payee.unit == card.unit, Code::UnitMismatch)?;
     let agreed = Agreed {
@@ -210,9 +210,9 @@ pub fn reprice(state: &mut State, effects: &mut Effects, input: &Input<'_>) -> O
         model: repriced.model,
         at_ns: cited.timestamp_ns,
     };
-    priced::check_amount(state, &agreed, &repriced.usage, amount)?;
+    pricing::check_amount(state, &agreed, &repriced.usage, amount)?;
     let row = corrected_so_far(state, &cited);
-    let back = what_goes_back(&row, amount)?;
+    let back = reprice_refund_amount(&row, amount)?;
     check_correction_cap(state, input, &row)?;
     let counting = check_returns(state, input, payee, back)?;
     check_funds(payee, back)?;
@@ -236,12 +236,12 @@ fn parse_reprice(input: &Input<'_>) -> Result<Repriced, Code> {
     Ok(Repriced {
         card: id16_at(&content, 0),
         model: id16_at(&content, 16),
-        usage: priced::parse_usage(&content, REPRICE_TERMS_BYTES)?,
+        usage: pricing::parse_usage(&content, REPRICE_TERMS_BYTES)?,
     })
 }
 
 /// Returns the refund needed to lower a payment to the `repriced` amount.
-fn what_goes_back(row: &Correction, repriced: u128) -> Result<u128, Code> {
+fn reprice_refund_amount(row: &Correction, repriced: u128) -> Result<u128, Code> {
     let left = difference(
         row.cited.amount,
         row.corrected,
@@ -275,7 +275,7 @@ fn check_window(input: &Input<'_>, cited: &Citation) -> Outcome {
 /// Checks that the payee's account is usable and the payer's is not closed.
 ///
 /// A frozen payer can still be refunded, because freezing only blocks outgoing funds.
-fn check_can_give_back(payer: &Account, payee: &Account) -> Outcome {
+fn check_refundable(payer: &Account, payee: &Account) -> Outcome {
     check_open_account(payee)?;
     require(!payer.is(account_flag::CLOSED), Code::AccountClosed)
 }

@@ -5,14 +5,14 @@
 
 use std::cell::Cell;
 
-use super::ahead::ReadAhead;
+use super::affected_accounts;
 use super::citation::Citations;
 use super::dispatch::execute;
 use super::effect::Effects;
 use super::input::{Input, Outcome};
-use super::leaf::result_bytes;
-use super::touched;
-use super::voucher::CheckedVouchers;
+use super::log_leaf::result_bytes;
+use super::prefetch::ReadAhead;
+use super::voucher_batch::CheckedVouchers;
 use crate::format::limits::RESULT_BYTES;
 use crate::format::{Code, EnvelopeView, Genesis, Hash32, Heads};
 use crate::history::tag;
@@ -118,7 +118,7 @@ impl Run<'_> {
                 Code::IdConflict
             };
             results.refuse_all(placed.view, verdict.code);
-            touched::refused_all(
+            affected_accounts::refused_all(
                 self.state,
                 placed.view,
                 principal,
@@ -139,7 +139,7 @@ impl Run<'_> {
         if header.valid_until_ns() < placed.block_timestamp_ns {
             verdict.code = Code::Expired;
             results.refuse_all(placed.view, verdict.code);
-            touched::refused_all(
+            affected_accounts::refused_all(
                 self.state,
                 placed.view,
                 principal,
@@ -150,9 +150,9 @@ impl Run<'_> {
         }
         verdict.code = Code::Ok;
         if header.is_atomic() {
-            self.all_or_none(placed, (key, principal), results);
+            self.execute_atomically(placed, (key, principal), results);
         } else {
-            self.each_on_its_own(placed, (key, principal), results);
+            self.execute_independently(placed, (key, principal), results);
         }
         verdict
     }
@@ -167,7 +167,7 @@ impl Run<'_> {
         }
     }
 
-    fn each_on_its_own(
+    fn execute_independently(
         &mut self,
         placed: &Placed<'_>,
         signer: (Slot, Slot),
@@ -186,7 +186,7 @@ impl Run<'_> {
             }
             let gathered = self.state.gather.len();
             let outcome = self.execute(&input);
-            touched::note(self.state, &input, outcome, gathered);
+            affected_accounts::note(self.state, &input, outcome, gathered);
             let detail = input.detail.get();
             match outcome {
                 Ok(()) if detail == 0 => {}
@@ -203,7 +203,7 @@ impl Run<'_> {
         execute(self.state, self.effects, input)
     }
 
-    fn all_or_none(
+    fn execute_atomically(
         &mut self,
         placed: &Placed<'_>,
         signer: (Slot, Slot),
@@ -222,7 +222,7 @@ impl Run<'_> {
             ahead.reach(self.state, input.index);
             let gathered = self.state.gather.len();
             let outcome = self.execute(&input);
-            touched::note(self.state, &input, outcome, gathered);
+            affected_accounts::note(self.state, &input, outcome, gathered);
             let detail = input.detail.get();
             if outcome.is_ok() && detail != 0 {
                 results.set(input.index, Code::Ok, detail);
@@ -236,7 +236,7 @@ impl Run<'_> {
         self.state.roll_back();
         self.effects.truncate(effects_before);
         self.state.gather.truncate(gathered_before);
-        touched::refused_all(self.state, placed.view, signer.1, self.citations, code);
+        affected_accounts::refused_all(self.state, placed.view, signer.1, self.citations, code);
         for (index, _, _) in Heads::new(placed.view) {
             if index == failed {
                 results.set(index, code, detail);

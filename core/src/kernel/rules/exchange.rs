@@ -10,7 +10,7 @@ use sha2::{Digest, Sha256};
 
 use super::effect::{Cause, Effects, Source};
 use super::input::{check_credit_room, check_funds, check_usable, require, Input, Outcome};
-use super::spending::{check_limits, Counting};
+use super::limit_usage::{check_limits, Counting};
 use crate::format::limits::{CONT_PAYLOAD_BYTES, EXCHANGE_PREFIX, MAX_EXCHANGES, MAX_EXCHANGE_NS};
 use crate::format::records::Transfer;
 use crate::format::{
@@ -179,7 +179,7 @@ fn good_key(state: &State, input: &Input<'_>, taken: &Taken) -> Result<Slot, Cod
     let key = state.keys.get(slot);
     let may_spend = [Scope::Owner, Scope::Spend].contains(&key.scope);
     require(may_spend && key.is_active(input.t), Code::BadQuote)?;
-    if key.is_in_line() {
+    if key.has_lineage() {
         let above = state.check_above(slot, input.t);
         above.map_err(|_| Code::BadQuote)?;
     }

@@ -1,9 +1,9 @@
 //! Rules for subsidies: LIST, GRANT, CLAW_BACK and RELATION.
 
 use super::effect::{Cause, Effects, Source};
+use super::grant_shares;
 use super::input::{check_funds, check_usable, require, Input, Outcome};
-use super::share;
-use super::spending::check_limits;
+use super::limit_usage::check_limits;
 use crate::format::limits::{
     CONT_PAYLOAD_BYTES, MAX_GRANT_NS, MAX_LISTS, MAX_LIST_IDS, MAX_LIVE_GRANTS, MAX_SPONSOR_GRANTS,
     MIN_GRANT_NS, RATIO_UNITS,
@@ -193,8 +193,8 @@ pub fn end(
     state.change_grant(slot, ended);
     let account = state.grants.get(slot).account;
     let available = state.accounts.get(account).available();
-    share::give_back(state, effects, (slot, available), cause, index);
-    share::settle(state, account, t);
+    grant_shares::give_back(state, effects, (slot, available), cause, index);
+    grant_shares::settle(state, account, t);
 }
 
 /// Executes RELATION, which declares or ends a relation between two principals.

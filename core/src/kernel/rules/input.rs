@@ -7,7 +7,7 @@
 use std::cell::Cell;
 
 use super::citation::Citations;
-use super::voucher::CheckedVouchers;
+use super::voucher_batch::CheckedVouchers;
 use crate::format::limits::MANDATED_HOLDS_DIVISOR;
 use crate::format::{
     account_flag, flag, object_id, Code, Genesis, Group, Head, Id16, Key32, RecordView, Scope,
@@ -126,7 +126,7 @@ impl Input<'_> {
         let key = state.keys.get(self.key);
         require(!key.revoked, Code::KeyRevoked)?;
         require(key.until_ns == 0 || key.until_ns > self.t, Code::KeyExpired)?;
-        if key.is_in_line() {
+        if key.has_lineage() {
             state.check_above(self.key, self.t)?;
         }
         require(scopes.has(key.scope), Code::ScopeDenied)
@@ -263,7 +263,11 @@ pub fn check_open_account(account: &Account) -> Outcome {
 
 /// Blocks payments from a suspended account to another account of the same owner.
 #[inline]
-pub fn check_not_kept(state: &State, payer: &Account, payee: &Account) -> Outcome {
+pub fn check_not_suspended_self_payment(
+    state: &State,
+    payer: &Account,
+    payee: &Account,
+) -> Outcome {
     let is_suspended = payer.is(account_flag::SUSPENDED) && payer.owner == payee.owner;
     let is_kept = is_suspended && state.rules.suspension_keeps;
     require(!is_kept, Code::AccountFrozen)

@@ -1,6 +1,6 @@
 //! The `Kernel` type.
 
-use super::leaf::ResultRoots;
+use super::log_leaf::ResultRoots;
 use crate::format::Genesis;
 use crate::kernel::state::State;
 use crate::tree::Frontier;

@@ -1,8 +1,8 @@
 //! The rule for KEY, which adds, revokes or rotates a key.
 
-use super::forgetting::room_for_key;
 use super::input::{require, Input, Outcome};
-use super::order::agree;
+use super::key_pruning::room_for_key;
+use super::proposal::agree;
 use crate::format::{records, signed_by, Code, Id16, Key32, KeyOperation, Scope};
 use crate::kernel::rows::{Key, Slot};
 use crate::kernel::state::State;

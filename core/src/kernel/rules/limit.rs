@@ -1,7 +1,7 @@
 //! Rules for spending limits and their time zones: LIMIT and ZONE.
 
 use super::input::{require, Input, Outcome};
-use super::order::agree;
+use super::proposal::agree;
 use crate::format::limits::{CONT_PAYLOAD_BYTES, MAX_LIMITS, MAX_TRANSITIONS, MAX_ZONES};
 use crate::format::{
     id16_at, records, signed_by, Code, Head, Id16, Key32, LimitOperation, LimitTarget, LimitWindow,

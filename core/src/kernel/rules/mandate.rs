@@ -1,7 +1,7 @@
 //! Rules for MANDATE and MANDATE_END, and checks for charges under a mandate.
 
 use super::input::{check_usable, require, Input, Outcome};
-use super::priced;
+use super::pricing;
 use crate::format::limits::{MAX_MANDATED_HOLD_NS, MAX_MANDATES, MAX_MANDATE_NS, MIN_MANDATE_NS};
 use crate::format::records::{self, MandateEnd};
 use crate::format::{id16_at, signed_by, Code, Head, Id16, ZERO_ID};
@@ -29,7 +29,7 @@ pub fn mandate(state: &mut State, input: &Input<'_>) -> Outcome {
         .ok_or(Code::PrincipalNotFound)?;
     let priced = match card {
         ZERO_ID => None,
-        card => Some(priced::published_card(state, card)?),
+        card => Some(pricing::published_card(state, card)?),
     };
     let id = input.derived_id(state);
     require(state.mandates.find(id).is_none(), Code::IdConflict)?;
@@ -82,7 +82,7 @@ fn parse_card(input: &Input<'_>) -> Result<Id16, Code> {
 pub fn mandate_end(state: &mut State, input: &Input<'_>) -> Outcome {
     let MandateEnd { mandate: id } = input.read()?;
     input.check_signer(state, &signed_by::MANDATE_END)?;
-    let slot = partys_mandate(state, input, id)?;
+    let slot = mandate_of_party(state, input, id)?;
     let mandate = *state.mandates.get(slot);
     require(!mandate.is_over(input.t), Code::MandateEnded)?;
 
@@ -97,7 +97,7 @@ pub fn mandate_end(state: &mut State, input: &Input<'_>) -> Outcome {
 }
 
 /// Looks up a mandate. It is reported as not found unless the signer is a party.
-fn partys_mandate(state: &State, input: &Input<'_>, id: Id16) -> Result<Slot, Code> {
+fn mandate_of_party(state: &State, input: &Input<'_>, id: Id16) -> Result<Slot, Code> {
     let slot = state.mandates.find(id).ok_or(Code::MandateNotFound)?;
     let mandate = state.mandates.get(slot);
     let payer = state.accounts.get(mandate.payer).owner;
@@ -108,7 +108,7 @@ fn partys_mandate(state: &State, input: &Input<'_>, id: Id16) -> Result<Slot, Co
 
 /// Looks up a mandate whose payee must be the signer's principal.
 fn payees_mandate(state: &State, input: &Input<'_>, id: Id16) -> Result<Slot, Code> {
-    let slot = partys_mandate(state, input, id)?;
+    let slot = mandate_of_party(state, input, id)?;
     let is_payee = state.mandates.get(slot).payee == input.principal;
     require(is_payee, Code::NotPayee)?;
     Ok(slot)

@@ -3,14 +3,14 @@
 //! Either the payer signs it, or the payee does under a mandate.
 
 use super::effect::{Cause, Effects, Source};
+use super::grant_shares;
 use super::input::{
     check_between, check_credit_room, check_funds, check_usable, require, Input, Outcome,
 };
+use super::limit_usage::check_limits;
 use super::mandate::{check_covers, check_permits, parties, Parties};
-use super::priced::{self, Agreed, Prices, Usage};
+use super::pricing::{self, Agreed, Prices, Usage};
 use super::quote::{self, Offer};
-use super::share;
-use super::spending::check_limits;
 use crate::format::{id16_at, records, signed_by, Code, Group, Head, Id16, Scopes, ZERO_ID};
 use crate::kernel::rows::{difference, Account, Pin, Quote, Shares};
 use crate::kernel::state::State;
@@ -77,7 +77,7 @@ pub fn meter(state: &mut State, effects: &mut Effects, input: &Input<'_>) -> Out
         model: metered.model,
         at_ns: input.t,
     };
-    priced::check_amount(state, &agreed, &metered.usage, amount)?;
+    pricing::check_amount(state, &agreed, &metered.usage, amount)?;
     if let Some(mandate) = given {
         check_covers(mandate, amount, 0)?;
     }
@@ -91,7 +91,7 @@ pub fn meter(state: &mut State, effects: &mut Effects, input: &Input<'_>) -> Out
     let counting = check_limits(state, input, payer, amount, None)?;
     let regions = [metered.usage.region];
     let served = Some((metered.model, &regions[..]));
-    let shares = share::of_grants(state, input.t, [payer, payee], served, amount);
+    let shares = grant_shares::of_grants(state, input.t, [payer, payee], served, amount);
     let shares = shares.unwrap_or_else(|| Shares::none(amount));
     let own = difference(
         amount,
@@ -158,12 +158,12 @@ fn parse(input: &Input<'_>, by_quote: u8) -> Result<Metered, Code> {
     require(has_conts, Code::ContNotAllowed)?;
     let content = input.cont_content();
     let (content, rest) = if is_quote {
-        content.split_at(priced::usage_conts_end(&content, TERMS_BYTES)?)
+        content.split_at(pricing::usage_conts_end(&content, TERMS_BYTES)?)
     } else {
         content.split_at(content.len())
     };
     let card = id16_at(content, 0);
-    let usage = priced::parse_usage(content, TERMS_BYTES)?;
+    let usage = pricing::parse_usage(content, TERMS_BYTES)?;
     require(by_quote <= BY_QUOTE, Code::BadField)?;
     Ok(Metered {
         card,
@@ -187,7 +187,7 @@ fn in_force<'a>(
         quote::check_in_force(quote, payee, t)?;
         return Ok(Prices::Quote(quote));
     }
-    let card = priced::published_card(state, card)?;
-    priced::check_in_force(card, payee, t)?;
+    let card = pricing::published_card(state, card)?;
+    pricing::check_in_force(card, payee, t)?;
     Ok(Prices::Card(card))
 }

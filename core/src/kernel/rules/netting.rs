@@ -84,7 +84,7 @@ pub fn window_close(state: &mut State, effects: &mut Effects, input: &Input<'_>)
     check_can_pin(state, &positions, &[])?;
 
     state.cut_off(unit, (input.sequence, input.t), cut);
-    pin_instead(state, unit, &positions, &[]);
+    replace_reserved_positions(state, unit, &positions, &[]);
     let why = (Cause::Position, input.index);
     note_pins(state, effects, why, unit, &positions);
     state.set_positions(unit, positions);
@@ -161,7 +161,7 @@ pub fn fail(state: &mut State, effects: &mut Effects, input: &Input<'_>) -> Outc
     check_can_pin(state, &after, &before)?;
 
     state.roll_over(unit, &rest.gone);
-    pin_instead(state, unit, &after, &before);
+    replace_reserved_positions(state, unit, &after, &before);
     note_pins(state, effects, (Cause::Release, input.index), unit, &before);
     note_pins(state, effects, (Cause::Position, input.index), unit, &after);
     state.set_positions(unit, after);
@@ -254,7 +254,12 @@ fn check_can_pin(state: &State, positions: &[Position], instead_of: &[Position])
 ///
 /// If holds have already reserved an amount that is due, the credit limit grows to cover it until
 /// the next SETTLE.
-fn pin_instead(state: &mut State, unit: Slot, positions: &[Position], instead_of: &[Position]) {
+fn replace_reserved_positions(
+    state: &mut State,
+    unit: Slot,
+    positions: &[Position],
+    instead_of: &[Position],
+) {
     let (before, after) = (by_place(instead_of), by_place(positions));
     for (slot, member) in members_of(state, unit) {
         let at = usize::from(member.place);

@@ -4,7 +4,7 @@
 //! of one node at a time.
 
 use super::input::{require, Input, Outcome};
-use super::order::agree;
+use super::proposal::agree;
 use crate::format::limits::{MAX_AUTHORITIES, MAX_KNOWN_NODES, MAX_LIVING_NODES};
 use crate::format::limits::{MAX_NODES, MAX_OPERATORS};
 use crate::format::records::{Authority, Members, Node, Quorum};
@@ -153,7 +153,7 @@ fn promote(state: &State, old: &NodeRow) -> Result<NodeRow, Code> {
 }
 
 fn remove(state: &State, old: &NodeRow) -> Result<NodeRow, Code> {
-    let is_last = old.wish == NodeRole::Voter && wished_voters(state) == 1;
+    let is_last = old.wish == NodeRole::Voter && desired_voter_count(state) == 1;
     let may_go = old.wish != NodeRole::Gone && !is_last;
     require(may_go, Code::NodeState)?;
     let is_invited = old.role == NodeRole::Invited;
@@ -204,13 +204,13 @@ fn count(state: &State, is: impl Fn(&NodeRow) -> bool) -> usize {
     state.nodes.values().filter(|row| is(row)).count()
 }
 
-fn wished_voters(state: &State) -> usize {
+fn desired_voter_count(state: &State) -> usize {
     count(state, |row| row.wish == NodeRole::Voter)
 }
 
 /// Checks that adding a voter would not exceed the maximum number of voters.
 fn check_voters(state: &State, wish: NodeRole) -> Outcome {
-    let has_room = wish != NodeRole::Voter || wished_voters(state) < MAX_NODES;
+    let has_room = wish != NodeRole::Voter || desired_voter_count(state) < MAX_NODES;
     require(has_room, Code::CapExceeded)
 }
 

@@ -7,7 +7,7 @@
 use sha2::{Digest, Sha256};
 
 use super::input::{require, Input, Outcome};
-use super::priced;
+use super::pricing;
 use crate::format::limits::{
     CONT_PAYLOAD_BYTES, MAX_QUOTES, MAX_QUOTE_LINES, MAX_QUOTE_NS, QUOTE_PREFIX,
 };
@@ -107,7 +107,7 @@ pub fn existing(
         return Ok(None);
     };
     if !is_quote {
-        return priced::published_card(state, priced_by).map(|_| None);
+        return pricing::published_card(state, priced_by).map(|_| None);
     }
     let beneficiary = state.accounts.get(payer).owner;
     let Some(row) = state.quotes.find_row(priced_by) else {

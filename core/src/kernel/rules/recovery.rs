@@ -1,8 +1,8 @@
 //! Rules for key recovery: RECOVER and VETO.
 
-use super::forgetting::check_cap;
 use super::input::{require, Input, Outcome};
 use super::key::check_principal;
+use super::key_pruning::check_cap;
 use crate::format::limits::RECOVERY_RANGE_NS;
 use crate::format::records::{Recover, Veto};
 use crate::format::{signed_by, Code};

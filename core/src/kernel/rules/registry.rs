@@ -1,7 +1,7 @@
 //! Rules for registering principals, names and accounts: PRINCIPAL, NAME and ACCOUNT.
 
 use super::input::{check_ordinary, require, Input, Outcome};
-use super::order::agree;
+use super::proposal::agree;
 use crate::format::limits::{CONT_PAYLOAD_BYTES, MAX_NAME_BYTES, MAX_OPERATORS};
 use crate::format::{
     account_flag, records, sha256, signed_by, AccountOperation, Code, Head, Id16, PrincipalType,

@@ -4,7 +4,7 @@ use super::journal::Undo;
 use super::tables::State;
 use crate::format::{account_flag, Genesis, Id16, PrincipalType, Rules, Scope};
 use crate::kernel::rows::{
-    Account, CardMemory, Key, LiveId, Name, Principal, Reference, Slot, Unit,
+    Account, CardRetention, Key, LiveId, Name, Principal, Reference, Slot, Unit,
 };
 
 impl State {
@@ -12,7 +12,7 @@ impl State {
     pub fn from_genesis(genesis: &Genesis) -> Self {
         let mut state = Self {
             next_sequence: 1,
-            card_memory: CardMemory::of(genesis),
+            card_memory: CardRetention::of(genesis),
             rules: Rules::of(genesis.rules_version).unwrap_or_default(),
             log_version: genesis.rules_version,
             ..Self::default()

@@ -42,7 +42,7 @@ impl State {
     }
 
     /// Undoes the insertion of a card's last price line.
-    pub fn take_back_price_line(&mut self, slot: Slot) {
+    pub fn undo_insert_price_line(&mut self, slot: Slot) {
         let line = *self.price_lines.get(slot);
         let card = self.cards.get_mut(line.card);
         if card.lines.pop() != Some(slot) {
@@ -67,7 +67,7 @@ impl State {
     }
 
     /// Undoes the insertion of a card whose lines have already been removed.
-    pub fn take_back_card(&mut self, slot: Slot) {
+    pub fn undo_insert_card(&mut self, slot: Slot) {
         self.unschedule_card(slot);
         let owner = self.cards.get(slot).owner;
         self.principals.get_mut(owner).card_count -= 1;

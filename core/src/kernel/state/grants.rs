@@ -3,7 +3,7 @@
 use super::journal::{GrantUndo, Undo};
 use super::tables::State;
 use crate::format::{account_flag, table, HoldStatus, Id16, ZERO_ID};
-use crate::kernel::rows::portion::split;
+use crate::kernel::rows::pro_rata::split;
 use crate::kernel::rows::{
     broken, Grant, GrantLife, Hold, List, RelationKey, Shares, Slot, Terms, NEVER,
 };
@@ -18,7 +18,7 @@ impl State {
             .note(|| Undo::Grant(GrantUndo::ListInserted(slot)));
     }
 
-    pub fn take_back_list(&mut self, slot: Slot) {
+    pub fn undo_insert_list(&mut self, slot: Slot) {
         let (owner, id) = (self.lists.get(slot).owner, self.lists.get(slot).id);
         self.principals.get_mut(owner).list_count -= 1;
         self.leave_parties(table::LIST, id, [owner]);

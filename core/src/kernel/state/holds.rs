@@ -57,7 +57,7 @@ impl State {
         self.journal.note(|| Undo::HoldChanged(slot, *hold));
         hold.captured = captured;
         let hold = *hold;
-        self.no_longer_held(hold.id, hold.payer, hold.rest());
+        self.reduce_held_usage(hold.id, hold.payer, hold.rest());
     }
 
     /// Ends an open hold. The caller updates the balances.
@@ -74,25 +74,25 @@ impl State {
         self.ended.push_back(slot);
         self.payer_principal(hold.payer).pin_count -= 1;
         let rules = self.rules_at(hold.expires_at_ns);
-        if hold.may_come_late(self.terms_of(&hold), &rules) {
+        if hold.allows_late_capture(self.terms_of(&hold), &rules) {
             self.begin_grace(slot);
         } else {
-            self.give_back_rest(slot);
-            self.give_back_to_mandate(slot);
+            self.release_uncharged_usage(slot);
+            self.release_mandate_usage(slot);
         }
     }
 
     /// Starts an expired hold's grace period, in which it still counts against limits.
     pub fn begin_grace(&mut self, slot: Slot) {
         let hold = *self.holds.get(slot);
-        self.no_longer_held(hold.id, hold.payer, 0);
+        self.reduce_held_usage(hold.id, hold.payer, 0);
         if self.is_marked(&hold) {
             self.in_grace.insert(hold.expires_at_ns, hold.id, slot);
         }
     }
 
     /// Releases the limit usage of the part of an ended hold that was never charged.
-    pub fn give_back_rest(&mut self, slot: Slot) {
+    pub fn release_uncharged_usage(&mut self, slot: Slot) {
         let hold = *self.holds.get(slot);
         if self.is_marked(&hold) {
             let (debt_limit, beyond) = self

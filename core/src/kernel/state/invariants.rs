@@ -48,7 +48,7 @@ impl State {
         self.verify_limits(&mut problems);
         self.verify_claims(&mut problems);
         self.verify_recoveries(&mut problems);
-        self.verify_awaited(&mut problems);
+        self.verify_proposals(&mut problems);
         self.verify_nodes(&mut problems);
         self.verify_lists(&mut problems);
         problems

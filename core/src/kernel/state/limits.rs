@@ -103,7 +103,7 @@ impl State {
 
     /// Lowers a hold's or channel's usage of `Held` limits to the `rest` still reserved.
     #[inline]
-    pub fn no_longer_held(&mut self, pin: Id16, payer: Slot, rest: u128) {
+    pub fn reduce_held_usage(&mut self, pin: Id16, payer: Slot, rest: u128) {
         let principal = self.accounts.get(payer).owner;
         if self.principals.get(principal).mark_count > 0 {
             let marks: Vec<_> = self.marks_of(pin).collect();
@@ -147,7 +147,7 @@ impl State {
             }
         };
         problem(
-            self.are_lines_right(),
+            self.is_key_lineage_valid(),
             "key rotation or delegation links are inconsistent",
         );
         let mut marked: BTreeMap<LimitKey, Option<u128>> = BTreeMap::new();
@@ -207,8 +207,8 @@ impl State {
                 HoldStatus::Open => Some(hold.maximum.saturating_sub(hold.captured)),
                 _ => {
                     let rules = self.rules_at(hold.expires_at_ns);
-                    let may_come_late = hold.may_come_late(self.terms_of(hold), &rules);
-                    may_come_late.then_some(0)
+                    let allows_late_capture = hold.allows_late_capture(self.terms_of(hold), &rules);
+                    allows_late_capture.then_some(0)
                 }
             };
         }

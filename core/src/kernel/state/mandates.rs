@@ -35,12 +35,12 @@ impl State {
     }
 
     /// Returns whether an expired hold allows a late capture under the rules at its expiry.
-    pub fn may_come_late(&self, hold: &Hold) -> bool {
-        hold.may_come_late(self.terms_of(hold), &self.rules_at(hold.expires_at_ns))
+    pub fn allows_late_capture(&self, hold: &Hold) -> bool {
+        hold.allows_late_capture(self.terms_of(hold), &self.rules_at(hold.expires_at_ns))
     }
 
     /// Subtracts a hold's uncharged remainder from its mandate's usage.
-    pub fn give_back_to_mandate(&mut self, hold: Slot) {
+    pub fn release_mandate_usage(&mut self, hold: Slot) {
         let hold = *self.holds.get(hold);
         let mandate = self.mandate_of(&hold);
         if mandate == ZERO_ID {
@@ -114,7 +114,7 @@ impl State {
         let mut held = BTreeMap::new();
         for hold in self.holds.rows() {
             let mandate = self.mandate_of(hold);
-            let is_counted = hold.status == HoldStatus::Open || self.may_come_late(hold);
+            let is_counted = hold.status == HoldStatus::Open || self.allows_late_capture(hold);
             if mandate != ZERO_ID && is_counted {
                 let total: &mut u128 = held.entry(mandate).or_default();
                 *total = total.saturating_add(self.uncharged(hold));

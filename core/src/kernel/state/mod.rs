@@ -5,23 +5,23 @@
 //! and, within an ATOMIC envelope, journals how to undo its change.
 
 pub mod accounts;
-pub mod amounts;
+pub mod balances;
 pub mod cards;
 pub mod claims;
 pub mod corrections;
-pub mod forgotten;
-pub mod gather;
 pub mod grants;
+pub mod history_collector;
 pub mod holds;
 pub mod invariants;
 pub mod journal;
+pub mod key_lineage;
+pub mod key_revocation;
 pub mod limits;
-pub mod lines;
 pub mod mandates;
 pub mod netting;
 pub mod nodes;
-pub mod orders;
-pub mod parties;
+pub mod party_index;
+pub mod proposals;
 pub mod prune;
 pub mod quotes;
 pub mod recoveries;

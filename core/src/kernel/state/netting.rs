@@ -48,7 +48,7 @@ impl State {
     }
 
     /// Undoes [`Self::owe`].
-    pub fn take_back_pair(&mut self, unit: Slot, (debtor, creditor): (Place, Place), before: u128) {
+    pub fn undo_debt(&mut self, unit: Slot, (debtor, creditor): (Place, Place), before: u128) {
         self.netting_mut(unit).open.set(debtor, creditor, before);
     }
 
@@ -75,7 +75,7 @@ impl State {
             .note(|| Undo::Netting(NettingUndo::AdmissionPut(account, before)));
     }
 
-    pub fn take_back_admission(&mut self, account: Id16, before: Option<u128>) {
+    pub fn undo_admission(&mut self, account: Id16, before: Option<u128>) {
         match before {
             Some(highest) => self.admissions.insert(account, highest),
             None => self.admissions.remove(&account),
@@ -139,7 +139,7 @@ impl State {
     }
 
     /// Undoes [`Self::cut_off`].
-    pub fn take_back_cut_off(&mut self, unit: Slot, before: OpenWindow) {
+    pub fn undo_cut_off(&mut self, unit: Slot, before: OpenWindow) {
         let netting = self.netting_mut(unit);
         netting.closed = None;
         netting.open = before.pairs;
@@ -161,7 +161,7 @@ impl State {
     }
 
     /// Undoes [`Self::roll_over`].
-    pub fn take_back_roll(&mut self, unit: Slot, [open, closed]: [Pairs; 2]) {
+    pub fn undo_roll_over(&mut self, unit: Slot, [open, closed]: [Pairs; 2]) {
         let netting = self.netting_mut(unit);
         netting.open = open;
         *netting.pairs_mut(Side::Closed) = closed;
@@ -207,7 +207,7 @@ impl State {
     }
 
     /// Undoes [`Self::end_window`].
-    pub fn take_back_window(
+    pub fn undo_end_window(
         &mut self,
         unit: Slot,
         closed: ClosedWindow,
@@ -254,7 +254,7 @@ impl State {
         }
         for (&unit, netting) in &self.netting {
             let accounts = of_units.get(&unit).map_or(&[][..], Vec::as_slice);
-            let what = self.wrong_netting(unit, netting, accounts);
+            let what = self.netting_violation(unit, netting, accounts);
             problem(what.is_none(), what.unwrap_or_default());
         }
     }
@@ -283,7 +283,7 @@ impl State {
     /// Returns the first violated netting invariant of a unit, if any.
     ///
     /// `accounts` lists all accounts in the unit.
-    fn wrong_netting(
+    fn netting_violation(
         &self,
         unit: Slot,
         netting: &Netting,

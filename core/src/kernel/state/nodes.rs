@@ -31,7 +31,7 @@ impl State {
     /// Fills the node table with the genesis nodes as voters.
     ///
     /// Called before the first block whose rules allow membership changes.
-    pub fn found_nodes(&mut self, genesis: &Genesis) {
+    pub fn init_node_table(&mut self, genesis: &Genesis) {
         for node in &genesis.nodes {
             let parts = [node.transport_identity, node.ledger_key, node.cosigner_key];
             let mut keys = [0; 96];
@@ -57,7 +57,7 @@ impl State {
             .note(|| Undo::Nodes(NodesUndo::Node(raft_id, old)));
     }
 
-    pub fn take_back_nodes(&mut self, undo: NodesUndo) {
+    pub fn undo_nodes(&mut self, undo: NodesUndo) {
         match undo {
             NodesUndo::Node(raft_id, Some(row)) => drop(self.nodes.insert(raft_id, *row)),
             NodesUndo::Node(raft_id, None) => drop(self.nodes.remove(&raft_id)),

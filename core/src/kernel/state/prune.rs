@@ -13,7 +13,7 @@ impl State {
     pub fn prune(&mut self, genesis: &Genesis, t0: u64) {
         self.prune_live_ids(genesis.max_lifetime_ns, t0);
         self.prune_references(self.remembering(genesis).at(t0), t0);
-        self.give_back_after_grace(genesis, t0);
+        self.release_usage_after_grace(genesis, t0);
         self.prune_holds(genesis.hold_retention_ns, t0);
         self.prune_channels(genesis.hold_retention_ns, t0);
         self.prune_cards(t0);
@@ -57,13 +57,13 @@ impl State {
     }
 
     /// Releases the limit usage of expired holds whose grace period has ended.
-    fn give_back_after_grace(&mut self, genesis: &Genesis, t0: u64) {
+    fn release_usage_after_grace(&mut self, genesis: &Genesis, t0: u64) {
         for _ in 0..MAX_PRUNED_ROWS {
             let expired_ns = self.in_grace.next_ns();
             let grace_ns = grace_ns(genesis, &self.rules_at(expired_ns));
             match self.in_grace.first() {
                 Some(slot) if is_past(expired_ns, grace_ns, 0, t0) => {
-                    self.give_back_rest(slot);
+                    self.release_uncharged_usage(slot);
                 }
                 _ => return,
             }
@@ -75,9 +75,9 @@ impl State {
             match self.ended.front() {
                 Some(&slot) if is_past(self.holds.get(slot).ended_at_ns, retention_ns, 0, t0) => {
                     self.ended.pop_front();
-                    self.give_back_rest(slot);
-                    if self.may_come_late(self.holds.get(slot)) {
-                        self.give_back_to_mandate(slot);
+                    self.release_uncharged_usage(slot);
+                    if self.allows_late_capture(self.holds.get(slot)) {
+                        self.release_mandate_usage(slot);
                     }
                     self.remove_hold(slot);
                 }

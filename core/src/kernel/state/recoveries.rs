@@ -1,7 +1,7 @@
 //! State mutations and invariants for key recoveries.
 
-use super::forgotten::half_of;
 use super::journal::Undo;
+use super::key_revocation::half_of;
 use super::tables::State;
 use crate::format::{Key32, Scope};
 use crate::kernel::rows::{broken, Key, Recovery, Slot};

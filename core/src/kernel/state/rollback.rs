@@ -19,12 +19,12 @@ impl State {
 
     fn take_back(&mut self, undo: Undo) {
         match undo {
-            Undo::PrincipalInserted(slot) => self.take_back_principal(slot),
-            Undo::KeyInserted(slot) => self.take_back_key(slot),
+            Undo::PrincipalInserted(slot) => self.undo_insert_principal(slot),
+            Undo::KeyInserted(slot) => self.undo_insert_key(slot),
             Undo::KeyChanged(slot, old) => *self.keys.get_mut(slot) = old,
-            Undo::KeyForgotten(at, key) => self.take_back_forgotten(at, key),
-            Undo::NameInserted(slot) => self.take_back_name(slot),
-            Undo::UnitInserted(slot) => self.take_back_unit(slot),
+            Undo::KeyForgotten(at, key) => self.undo_prune_key(at, key),
+            Undo::NameInserted(slot) => self.undo_insert_name(slot),
+            Undo::UnitInserted(slot) => self.undo_insert_unit(slot),
             Undo::AccountInserted(slot) => {
                 let owner = self.accounts.get(slot).owner;
                 self.principals.get_mut(owner).account_count -= 1;
@@ -39,16 +39,16 @@ impl State {
                 self.payer_principal(hold.payer).pin_count -= 1;
                 self.remove_hold(slot);
             }
-            Undo::HoldChanged(slot, old) => self.take_back_hold(slot, old),
+            Undo::HoldChanged(slot, old) => self.undo_hold_change(slot, old),
             Undo::Delivered(slot) => self.destinations.get_mut(slot).delivered = 0,
             Undo::ChannelInserted(slot) => {
                 self.leave_channel(slot);
                 self.channels.remove(slot);
             }
             Undo::ChannelChanged(slot, old) => self.rewrite_channel(slot, old),
-            Undo::CardInserted(slot) => self.take_back_card(slot),
+            Undo::CardInserted(slot) => self.undo_insert_card(slot),
             Undo::CardChanged(slot, old) => self.rewrite_card(slot, old),
-            Undo::PriceLineInserted(slot) => self.take_back_price_line(slot),
+            Undo::PriceLineInserted(slot) => self.undo_insert_price_line(slot),
             Undo::MandateInserted(slot) => self.remove_mandate(slot),
             Undo::MandateChanged(slot, old) => self.rewrite_mandate(slot, old),
             Undo::QuoteInserted(slot) => self.remove_quote(slot),
@@ -79,28 +79,28 @@ impl State {
                 self.set_recovery(principal, old);
             }
             Undo::OrderPut(key, old) => drop(self.set_order(key, old)),
-            Undo::Nodes(undo) => self.take_back_nodes(undo),
-            Undo::ReferenceInserted => self.take_back_reference(),
+            Undo::Nodes(undo) => self.undo_nodes(undo),
+            Undo::ReferenceInserted => self.undo_insert_reference(),
             Undo::ReferenceWindowPut(old) => self.reference_window = old,
-            Undo::Netting(undo) => self.take_back_netting(undo),
-            Undo::Claim(undo) => self.take_back_claim(undo),
-            Undo::Grant(undo) => self.take_back_grants(undo),
+            Undo::Netting(undo) => self.undo_netting(undo),
+            Undo::Claim(undo) => self.undo_claim(undo),
+            Undo::Grant(undo) => self.undo_grants(undo),
         }
     }
 
-    fn take_back_reference(&mut self) {
+    fn undo_insert_reference(&mut self) {
         match self.references.pop_back() {
             Some(row) => self.principals.get_mut(row.principal).reference_count -= 1,
             None => broken("no reference to roll back"),
         }
     }
 
-    fn take_back_principal(&mut self, slot: Slot) {
+    fn undo_insert_principal(&mut self, slot: Slot) {
         self.operators.retain(|&operator| operator != slot);
         self.principals.remove(slot);
     }
 
-    fn take_back_key(&mut self, slot: Slot) {
+    fn undo_insert_key(&mut self, slot: Slot) {
         let principal = self.keys.get(slot).principal;
         if self.principals.get_mut(principal).keys.pop() != Some(slot) {
             broken("key to roll back is not its principal's newest key");
@@ -108,13 +108,13 @@ impl State {
         self.keys.remove(slot);
     }
 
-    fn take_back_unit(&mut self, slot: Slot) {
+    fn undo_insert_unit(&mut self, slot: Slot) {
         self.symbols.remove(&self.units.get(slot).symbol);
         self.netting.remove(&slot);
         self.units.remove(slot);
     }
 
-    fn take_back_claim(&mut self, undo: ClaimUndo) {
+    fn undo_claim(&mut self, undo: ClaimUndo) {
         match undo {
             ClaimUndo::Put(id, old) => {
                 self.remove_claim(id);
@@ -124,7 +124,7 @@ impl State {
         }
     }
 
-    fn take_back_name(&mut self, slot: Slot) {
+    fn undo_insert_name(&mut self, slot: Slot) {
         let name = *self.names.get(slot);
         self.name_texts
             .remove(&(name.owner, name.kind, name.text_hash));
@@ -132,9 +132,9 @@ impl State {
         self.names.remove(slot);
     }
 
-    fn take_back_grants(&mut self, undo: GrantUndo) {
+    fn undo_grants(&mut self, undo: GrantUndo) {
         match undo {
-            GrantUndo::ListInserted(slot) => self.take_back_list(slot),
+            GrantUndo::ListInserted(slot) => self.undo_insert_list(slot),
             GrantUndo::Inserted(slot) => self.remove_grant(slot),
             GrantUndo::Changed(slot, old) => self.rewrite_grant(slot, old),
             GrantUndo::SharesChanged(slot, old) => *self.shares.get_mut(slot) = old,
@@ -147,25 +147,25 @@ impl State {
         }
     }
 
-    fn take_back_netting(&mut self, undo: NettingUndo) {
+    fn undo_netting(&mut self, undo: NettingUndo) {
         match undo {
-            NettingUndo::PairSet(unit, pair, old) => self.take_back_pair(unit, pair, old),
+            NettingUndo::PairSet(unit, pair, old) => self.undo_debt(unit, pair, old),
             NettingUndo::MemberPut(unit, account, old) => {
                 self.rewrite_member(unit, account, old);
             }
-            NettingUndo::AdmissionPut(account, old) => self.take_back_admission(account, old),
-            NettingUndo::WindowClosed(unit, old) => self.take_back_cut_off(unit, *old),
-            NettingUndo::RolledOver(unit, old) => self.take_back_roll(unit, *old),
+            NettingUndo::AdmissionPut(account, old) => self.undo_admission(account, old),
+            NettingUndo::WindowClosed(unit, old) => self.undo_cut_off(unit, *old),
+            NettingUndo::RolledOver(unit, old) => self.undo_roll_over(unit, *old),
             NettingUndo::PositionsSet(unit, old) => {
                 self.rewrite_positions(unit, old);
             }
             NettingUndo::WindowSettled(unit, closed, forgotten) => {
-                self.take_back_window(unit, *closed, forgotten);
+                self.undo_end_window(unit, *closed, forgotten);
             }
         }
     }
 
-    fn take_back_hold(&mut self, slot: Slot, old: Hold) {
+    fn undo_hold_change(&mut self, slot: Slot, old: Hold) {
         let now = *self.holds.get(slot);
         *self.holds.get_mut(slot) = old;
         if now.status == HoldStatus::Open {

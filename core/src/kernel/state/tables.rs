@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use hashbrown::{HashMap, HashSet};
 
-use super::gather::Gather;
+use super::history_collector::Gather;
 use super::journal::Journal;
 use crate::format::rows::{ChangeOverRow, DestinationRow, NodeRow, QuorumRow, ReferenceWindowRow};
 use crate::format::{Hash32, Id16, NameKind, Rules};
-use crate::kernel::rows::window::Window;
+use crate::kernel::rows::dedup_window::Window;
 use crate::kernel::rows::{
-    Account, Card, CardMemory, Channel, Claim, Correction, Dispute, Exchange, Grant, Hold, Key,
+    Account, Card, CardRetention, Channel, Claim, Correction, Dispute, Exchange, Grant, Hold, Key,
     Limit, LimitKey, List, LiveId, Mandate, Mark, Name, Netting, Order, PriceLine, Principal,
     Quote, Recoveries, Reference, RelationKey, Roll, Schedule, Shares, Slot, Table, Terms, Unit,
     Zone,
@@ -104,7 +104,7 @@ pub struct State {
     pub closed: Schedule,
     /// Draft and superseded cards by the time after which they are pruned.
     pub forgettable: Schedule,
-    pub card_memory: CardMemory,
+    pub card_memory: CardRetention,
     pub lists: Table<List>,
     pub grants: Table<Grant>,
     pub shares: Table<Shares>,

@@ -9,7 +9,7 @@ use pyo3::types::PyBytes;
 use super::kernel::{array, PyKernel};
 use crate::format::Id16;
 use crate::history::{keyed_pages, KeyedPages, PyChunk, PySearch};
-use crate::kernel::read::cell::{Broken, Cell};
+use crate::kernel::read::shared_kernel::{Broken, Cell};
 use crate::kernel::rules::kernel::Kernel;
 
 create_exception!(tallystick_core, HistoryGapError, PyValueError);

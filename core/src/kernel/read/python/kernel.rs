@@ -11,10 +11,10 @@ use super::snapshot::PySnapshot;
 use crate::admission::PyAdmission;
 use crate::format::rows::KEY_BYTES;
 use crate::format::{Genesis, Id16};
-use crate::kernel::read::cell::{Broken, Cell};
-use crate::kernel::read::market::CardList;
 use crate::kernel::read::query::KernelStatus;
+use crate::kernel::read::rate_cards::CardList;
 use crate::kernel::read::rows::{List, Sight};
+use crate::kernel::read::shared_kernel::{Broken, Cell};
 use crate::kernel::rules::citation::{cited_sequences, is_light};
 use crate::kernel::rules::kernel::Kernel;
 
@@ -44,7 +44,7 @@ fn optional_id(bytes: Option<&[u8]>) -> PyResult<Option<Id16>> {
 }
 
 /// Maximum rows read per lock acquisition, which takes under a millisecond.
-const ROWS_AT_A_TIME: usize = 1024;
+const ROWS_PER_LOCK: usize = 1024;
 
 /// Checks that `keys` is a whole number of the table's keys. Returns the key size.
 fn check_keys(table: u16, keys: &[u8]) -> PyResult<usize> {
@@ -218,7 +218,7 @@ impl PyKernel {
         let rows = py.detach(|| {
             let mut rows = Vec::new();
             // Release the lock between batches, so that the writer waits for at most one.
-            for part in keys.chunks(ROWS_AT_A_TIME * key_bytes) {
+            for part in keys.chunks(ROWS_PER_LOCK * key_bytes) {
                 let read = |kernel: &Kernel| kernel.rows(table, part, sight);
                 rows.extend(self.cell.read(read)?);
             }

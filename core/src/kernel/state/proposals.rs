@@ -111,7 +111,7 @@ impl State {
     }
 
     /// Appends any violated invariants of pending proposals to `problems`.
-    pub fn verify_awaited(&self, problems: &mut Vec<String>) {
+    pub fn verify_proposals(&self, problems: &mut Vec<String>) {
         let is_right = |order: &Order| {
             let signers = &order.signers;
             let are_operators = signers.iter().all(|&signer| self.is_operator(signer));

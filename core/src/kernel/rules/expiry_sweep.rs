@@ -3,7 +3,7 @@
 //! It depends only on log time (semantics.md section 1).
 
 use super::effect::{Cause, Effects};
-use super::{grant, share};
+use super::{grant, grant_shares};
 use crate::format::{GrantStatus, HoldStatus};
 use crate::kernel::rows::Slot;
 use crate::kernel::state::State;
@@ -32,7 +32,7 @@ impl State {
                 self.free_pending((&hold).into(), rest);
                 effects.push(self, Cause::Expiry, index, (&hold).into(), rest);
             } else {
-                share::free(self, effects, Cause::Expiry, (index, t), &hold);
+                grant_shares::free(self, effects, Cause::Expiry, (index, t), &hold);
             }
             self.end_hold(slot, HoldStatus::Expired, t);
         }

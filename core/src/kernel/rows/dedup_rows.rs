@@ -4,8 +4,8 @@ use std::hash::BuildHasher;
 
 use hashbrown::DefaultHashBuilder;
 
+use super::dedup_window::Remembered;
 use super::table::{as_integer, Slot, TableKey};
-use super::window::Remembered;
 use crate::format::{Group, Hash32, Id16};
 
 /// A recently used envelope ID, kept to detect duplicates.

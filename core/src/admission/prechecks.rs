@@ -13,7 +13,7 @@
 //! | valid_until has not passed | TOO_LATE |
 //! | record structure | MALFORMED |
 //! | signer's key is not revoked or expired | KEY_REVOKED, KEY_EXPIRED |
-//! | principal is within its live ID quota (`CHIEFS_SHARE`) | OVERLOADED |
+//! | principal is within its live ID quota (`REVOKER_RESERVE_DIVISOR`) | OVERLOADED |
 //!
 //! The ID is checked before timestamps and key validity so that a retry always gets its original
 //! results. Those cover all records, so the sender must supply all of them.
@@ -25,14 +25,15 @@ use hashbrown::HashMap;
 
 use crate::format::limits::{ID_FUTURE_TOLERANCE_NS, RECORD_BYTES};
 use crate::format::{
-    check_grid_shape, Code, EnvelopeHeader, EnvelopeView, Genesis, Hash32, Id16, Key32, Refusal,
+    check_record_structure, Code, EnvelopeHeader, EnvelopeView, Genesis, Hash32, Id16, Key32,
+    Refusal,
 };
 use crate::tree;
 
 /// Reserves 1/N of a principal's live ID quota for keys that can revoke other keys.
 ///
 /// This lets the owner revoke a stolen key that is flooding the ledger.
-const CHIEFS_SHARE: u32 = 16;
+const REVOKER_RESERVE_DIVISOR: u32 = 16;
 
 /// The applied ledger state that admission reads. Implemented by the kernel.
 pub trait AdmissionState {
@@ -128,7 +129,7 @@ impl<'a, S: AdmissionState> Screen<'a, S> {
         }
         envelope.check_binding(&self.ledger_id, self.max_lifetime_ns)?;
         self.check_now(header)?;
-        check_grid_shape(envelope)?;
+        check_record_structure(envelope)?;
         if let Some(code) = signer.refusal {
             let why = "signing key is revoked or expired";
             return Err(Refusal::new(code, why));
@@ -166,7 +167,7 @@ impl<'a, S: AdmissionState> Screen<'a, S> {
         let kept = if signer.is_chief {
             0
         } else {
-            cap / CHIEFS_SHARE
+            cap / REVOKER_RESERVE_DIVISOR
         };
         if *room <= kept {
             let why = "the principal has reached its limit of unexpired envelope IDs";

@@ -5,7 +5,7 @@ use super::exchange::exchange;
 use super::input::{
     check_between, check_credit_room, check_funds, check_usable, require, Input, Outcome,
 };
-use super::spending::check_limits;
+use super::limit_usage::check_limits;
 use crate::format::records::Transfer;
 use crate::format::{signed_by, Code, Group, Head};
 use crate::kernel::state::State;

@@ -2,14 +2,14 @@
 
 use super::effect::{Cause, Effects, Source};
 use super::input::{
-    check_credit_room, check_funds, check_not_kept, check_open_account, check_room, require, Input,
-    Outcome,
+    check_credit_room, check_funds, check_not_suspended_self_payment, check_open_account,
+    check_room, require, Input, Outcome,
 };
+use super::limit_usage::{check_limits, Pinning};
 use super::mandate::{check_covers, check_lifetime};
 use super::quote;
-use super::reserving::check_expiry;
-use super::spending::{check_limits, Pinning};
-use super::{debt, priced, share};
+use super::reserve::check_expiry;
+use super::{grant_shares, hold_overrun, pricing};
 use crate::format::records::{Capture, Extend, Release};
 use crate::format::{flag, signed_by, Code, Head, HoldStatus, Id16, ZERO_ID};
 use crate::kernel::rows::{difference, grace_ns, sum, Hold, Slot};
@@ -170,7 +170,7 @@ pub fn capture(state: &mut State, effects: &mut Effects, input: &Input<'_>) -> O
     let cumulative = terms.map_or(expected, |terms| terms.billed(hold.maximum, expected));
     let charged = hold.charged(terms);
     let rules = state.rules_at(hold.expires_at_ns);
-    let is_late = is_final && hold.may_come_late(terms, &rules);
+    let is_late = is_final && hold.allows_late_capture(terms, &rules);
     let is_same =
         cumulative == charged && crossing.is_none_or(|row| row.delivered == asked.delivered);
     if is_same && (is_late || hold.status == HoldStatus::Captured) {
@@ -185,12 +185,12 @@ pub fn capture(state: &mut State, effects: &mut Effects, input: &Input<'_>) -> O
     }
     let payee = state.accounts.get(hold.payee);
     check_open_account(payee)?;
-    check_not_kept(state, state.accounts.get(hold.payer), payee)?;
+    check_not_suspended_self_payment(state, state.accounts.get(hold.payer), payee)?;
     if hold.shares != Slot::MAX && !is_late {
-        share::check_not_kept(state, &hold, payee)?;
+        grant_shares::check_not_suspended_self_payment(state, &hold, payee)?;
     }
     if let (Some(terms), Some(usage)) = (terms, &usage) {
-        priced::check_price(state, &hold, terms, usage, expected)?;
+        pricing::check_price(state, &hold, terms, usage, expected)?;
     }
     require(cumulative >= charged, Code::CaptureLowered)?;
     let debt_limit = terms.map_or(0, |terms| terms.debt_limit);
@@ -201,11 +201,11 @@ pub fn capture(state: &mut State, effects: &mut Effects, input: &Input<'_>) -> O
         charged,
         "capture is less than the amount already charged",
     );
-    let parts = debt::split(state, &hold, step);
+    let parts = hold_overrun::split(state, &hold, step);
     // A hold placed under a mandate never creates a claim.
     let may_owe = state.mandate_of(&hold) == ZERO_ID;
     require(parts.claimed == 0 || may_owe, Code::InsufficientFunds)?;
-    debt::check_claim_cap(state, input, &hold, parts.claimed)?;
+    hold_overrun::check_claim_cap(state, input, &hold, parts.claimed)?;
     check_credit_room(payee, parts.posted())?;
 
     let card = terms.map(|terms| terms.card);
@@ -226,7 +226,7 @@ fn pay(
     effects: &mut Effects,
     input: &Input<'_>,
     slot: Slot,
-    parts: debt::Split,
+    parts: hold_overrun::Split,
     card: Option<Id16>,
 ) {
     let hold = *state.holds.get(slot);
@@ -242,7 +242,7 @@ fn pay(
     );
     if hold.shares != Slot::MAX && parts.pinned > 0 {
         let at = (input.index, input.t);
-        share::pay(state, effects, at, (&hold, captured), source);
+        grant_shares::pay(state, effects, at, (&hold, captured), source);
     } else if parts.posted() > 0 {
         let (pin, posted) = ((&hold).into(), parts.posted());
         state.post_pending(pin, parts.pinned);
@@ -251,8 +251,8 @@ fn pay(
     if parts.pinned > 0 {
         state.set_captured(slot, captured);
     }
-    debt::charge_beyond(state, &hold, parts);
-    debt::add_claim(state, effects, input, &hold, parts.claimed);
+    hold_overrun::charge_beyond(state, &hold, parts);
+    hold_overrun::add_claim(state, effects, input, &hold, parts.claimed);
 }
 
 /// Validates a CAPTURE's format and parses its usage, if it has any.
@@ -261,15 +261,15 @@ fn parse_capture_conts(
     state: &State,
     input: &Input<'_>,
     asked: &Capture,
-) -> Result<Option<priced::Usage>, Code> {
+) -> Result<Option<pricing::Usage>, Code> {
     let record = input.record;
     input.check_flags::<Capture>()?;
     let conts = record.cont_count();
-    require(conts <= priced::MAX_USAGE_CONTS, Code::ContNotAllowed)?;
+    require(conts <= pricing::MAX_USAGE_CONTS, Code::ContNotAllowed)?;
     input.check_reserved::<Capture>()?;
     Input::check_crossing(state, asked.delivered != 0)?;
     if conts > 0 {
-        return priced::parse_usage(&input.cont_content(), 0).map(Some);
+        return pricing::parse_usage(&input.cont_content(), 0).map(Some);
     }
     Ok(None)
 }
@@ -307,7 +307,7 @@ fn end(
     let rest = hold.rest();
     if hold.shares != Slot::MAX {
         let at = (input.index, input.t);
-        share::free(state, effects, Cause::Release, at, &hold);
+        grant_shares::free(state, effects, Cause::Release, at, &hold);
     } else if rest > 0 {
         state.free_pending((&hold).into(), rest);
         effects.push(state, Cause::Release, input.index, (&hold).into(), rest);

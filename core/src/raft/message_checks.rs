@@ -27,7 +27,7 @@ use raft::{Raft, StateRole};
 
 use super::frame::FrameError;
 use super::limits::{MAX_PENDING_READS, MAX_TERM_JUMP};
-use super::reads;
+use super::read_contexts;
 use super::store::LogStore;
 
 /// What to do with a valid message.
@@ -98,11 +98,11 @@ pub fn admit(
         }
         MsgTimeoutNow => Ok(step_if(from_my_leader(raft, message))),
         MsgReadIndexResp => {
-            let mine = reads::owner(&message.entries[0].data) == Some(raft.id);
+            let mine = read_contexts::owner(&message.entries[0].data) == Some(raft.id);
             Ok(step_if(mine && from_my_leader(raft, message)))
         }
         MsgReadIndex => {
-            if reads::owner(&message.entries[0].data) != Some(sender) {
+            if read_contexts::owner(&message.entries[0].data) != Some(sender) {
                 return refuse("read_context", "read context does not belong to the sender");
             }
             let room = raft.pending_read_count() < MAX_PENDING_READS;

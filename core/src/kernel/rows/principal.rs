@@ -94,7 +94,7 @@ impl Key {
 
     /// Returns whether the key was created by rotation or delegation.
     #[inline]
-    pub fn is_in_line(&self) -> bool {
+    pub fn has_lineage(&self) -> bool {
         self.line != Slot::MAX || self.parent != Slot::MAX
     }
 }

@@ -8,10 +8,10 @@
 
 use super::effect::Effects;
 use super::input::{check_between, check_funds, check_room, check_usable, require, Input, Outcome};
+use super::limit_usage::{check_limits, Counting, Pinning};
 use super::mandate::{self, Parties};
 use super::quote::{self, Offer};
-use super::spending::{check_limits, Counting, Pinning};
-use super::{priced, share};
+use super::{grant_shares, pricing};
 use crate::format::limits::{CONT_PAYLOAD_BYTES, MIN_HOLD_NS};
 use crate::format::records::Reserve;
 use crate::format::rows::DestinationRow;
@@ -170,7 +170,7 @@ fn check_prices(state: &State, input: &Input<'_>, asked: &Asked, deal: &Deal) ->
         quote::check_in_force(quote, payee, input.t)?;
         require(quote.has_model(terms.model), Code::Unpriced)?;
     } else {
-        priced::check_card(state, input, terms, payee)?;
+        pricing::check_card(state, input, terms, payee)?;
     }
     if let Some(slot) = deal.mandate {
         mandate::check_covers(state.mandates.get(slot), asked.maximum, 0)?;
@@ -206,7 +206,7 @@ fn find_money(state: &State, input: &Input<'_>, asked: &Asked, deal: &Deal) -> R
     let limits = check_limits(state, input, payer, asked.maximum, Some(pin))?;
     let agreed = asked.terms.as_ref().map(Terms::agreed);
     let shares = match asked.destination {
-        None => share::of_grants(state, input.t, [payer, payee], agreed, asked.maximum),
+        None => grant_shares::of_grants(state, input.t, [payer, payee], agreed, asked.maximum),
         Some(_) => None, // Grants never fund cross-ledger payments.
     };
     let granted = shares.map_or(0, |shares| shares.totals().0);
@@ -264,7 +264,7 @@ fn open_hold(
     };
     state.add_pending((&hold).into(), money.own);
     if let Some(shares) = money.shares {
-        hold.shares = share::pin(state, effects, input.index, &hold, shares);
+        hold.shares = grant_shares::pin(state, effects, input.index, &hold, shares);
     }
     state.insert_hold(hold);
     let payer = state.accounts.get(deal.payer).owner;
@@ -307,9 +307,9 @@ fn read_mode(
 
 #[inline(never)]
 fn read_card_mode(input: &Input<'_>, is_mandated: bool) -> Result<Terms, Code> {
-    let has_terms = input.record.cont_count() == priced::TERMS_CONTS;
+    let has_terms = input.record.cont_count() == pricing::TERMS_CONTS;
     require(has_terms, Code::ContNotAllowed)?;
-    priced::parse_terms(&input.cont_content(), false, is_mandated)
+    pricing::parse_terms(&input.cont_content(), false, is_mandated)
 }
 
 #[inline(never)]
@@ -317,12 +317,12 @@ fn read_quote_mode(
     input: &Input<'_>,
     is_mandated: bool,
 ) -> Result<(Option<Terms>, Option<Box<Offer>>), Code> {
-    let most = priced::TERMS_CONTS + quote::MAX_QUOTE_CONTS;
-    let has_terms = (priced::TERMS_CONTS..=most).contains(&input.record.cont_count());
+    let most = pricing::TERMS_CONTS + quote::MAX_QUOTE_CONTS;
+    let has_terms = (pricing::TERMS_CONTS..=most).contains(&input.record.cont_count());
     require(has_terms, Code::ContNotAllowed)?;
     let content = input.cont_content();
-    let (terms, rest) = content.split_at(usize::from(priced::TERMS_CONTS) * CONT_PAYLOAD_BYTES);
-    let terms = priced::parse_terms(terms, true, is_mandated)?;
+    let (terms, rest) = content.split_at(usize::from(pricing::TERMS_CONTS) * CONT_PAYLOAD_BYTES);
+    let terms = pricing::parse_terms(terms, true, is_mandated)?;
     require(terms.card != ZERO_ID, Code::BadField)?;
     let offer = quote::parse_named(rest, &input.genesis.ledger_id, terms.card)?;
     Ok((Some(terms), offer))

@@ -1,6 +1,6 @@
 //! Exact pro-rata arithmetic for splitting an amount between grants and the payer.
 
-use super::exact::product;
+use super::checked_math::product;
 use crate::format::limits::MAX_SHARES;
 
 /// Returns `floor(amount * part / whole)` without overflow, for `part <= whole`.

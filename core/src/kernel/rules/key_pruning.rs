@@ -53,7 +53,7 @@ pub fn room_for_key(
     let searches = state.key_searches.entry(principal).or_default();
     require(*searches < MAX_KEY_SEARCHES, Code::CapExceeded)?;
     *searches += 1;
-    let (spare, first) = state.spare_keys(principal, input.t);
+    let (spare, first) = state.prunable_keys(principal, input.t);
     let is_kept = |slot: &&Slot| spare.binary_search(slot).is_err();
     let has_room =
         count - spare.len() < cap_of_all && line.iter().filter(is_kept).count() < cap_of_line;

@@ -5,7 +5,7 @@ use super::input::{
     check_between, check_credit_room, check_funds, check_open_account, check_usable, require,
     Input, Outcome,
 };
-use super::spending::{check_account_limits, check_returns, Counting};
+use super::limit_usage::{check_account_limits, check_returns, Counting};
 use crate::format::records::PayClaim;
 use crate::format::{
     account_flag, signed_by, ClaimOperation, ClaimStatus, Code, HoldStatus, Id16, ZERO_ID,

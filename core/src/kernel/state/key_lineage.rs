@@ -81,7 +81,7 @@ impl State {
     ///
     /// Linked keys must share a principal and scope, and links must point to a chain's first key.
     /// Only SPEND keys may be delegated, at most `MAX_ANCESTORS` deep.
-    pub fn are_lines_right(&self) -> bool {
+    pub fn is_key_lineage_valid(&self) -> bool {
         self.keys.rows().all(|key| {
             let mut above = [key.line, key.parent].into_iter();
             let is_fitting = above.all(|slot| {

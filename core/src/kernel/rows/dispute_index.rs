@@ -7,9 +7,9 @@
 
 use std::collections::BTreeMap;
 
+use super::checked_math::sum;
 use super::correction::Dispute;
-use super::exact::sum;
-use super::pairs::{Cut, KnownCuts, Pairs, Place};
+use super::debt_matrix::{Cut, KnownCuts, Pairs, Place};
 use super::table::Slot;
 use crate::format::DisputeStatus;
 

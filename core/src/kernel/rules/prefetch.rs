@@ -15,7 +15,7 @@ use crate::kernel::state::State;
 /// Records prefetched at a time: a few dozen loads, well within the L1 cache.
 const WINDOW: usize = 32;
 /// Up to this many accounts (128 bytes each) fit in cache and need no prefetching.
-const WORTHWHILE_ACCOUNTS: usize = 8_192;
+const PREFETCH_MIN_ACCOUNTS: usize = 8_192;
 
 /// Tracks how far an envelope's accounts have been prefetched.
 pub struct ReadAhead<'a> {
@@ -25,7 +25,7 @@ pub struct ReadAhead<'a> {
 
 impl<'a> ReadAhead<'a> {
     pub fn new(state: &State, envelope: EnvelopeView<'a>) -> Self {
-        let is_worthwhile = state.accounts.len() > WORTHWHILE_ACCOUNTS;
+        let is_worthwhile = state.accounts.len() > PREFETCH_MIN_ACCOUNTS;
         Self {
             records: envelope.records_bytes(),
             next: if is_worthwhile { 0 } else { usize::MAX },

@@ -75,7 +75,7 @@ mod tests {
     use std::panic::{catch_unwind, AssertUnwindSafe};
 
     use super::*;
-    use crate::kernel::rules::collisions::genesis;
+    use crate::kernel::rules::id_collision_tests::genesis;
 
     fn cell() -> Cell {
         Cell::new(Kernel::new(genesis()))

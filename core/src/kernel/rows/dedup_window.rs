@@ -7,7 +7,7 @@
 
 use hashbrown::{DefaultHashBuilder, HashTable};
 
-use super::exact::broken;
+use super::checked_math::broken;
 use super::queue::Queue;
 use super::table::TableKey;
 

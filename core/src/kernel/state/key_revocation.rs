@@ -37,7 +37,7 @@ impl State {
     /// A rotation chain's keys are prunable once neither it nor any chain delegated from it has an
     /// active key. Until then, its first key is kept, and the others are kept for a week after they
     /// end.
-    pub fn spare_keys(&self, principal: Slot, t: u64) -> (Vec<Slot>, Option<Slot>) {
+    pub fn prunable_keys(&self, principal: Slot, t: u64) -> (Vec<Slot>, Option<Slot>) {
         let keys = &self.principals.get(principal).keys;
         let can_sign = |slot: &Slot| self.keys.get(*slot).is_active(t);
         let active = keys.iter().copied().filter(can_sign);
@@ -92,7 +92,7 @@ impl State {
         self.journal.note(|| Undo::KeyForgotten(at, key));
     }
 
-    pub fn take_back_forgotten(&mut self, at: usize, key: Key) {
+    pub fn undo_prune_key(&mut self, at: usize, key: Key) {
         self.forgotten_keys.remove(&half_of(&key.key));
         let slot = self.keys.insert(key);
         self.principals.get_mut(key.principal).keys.insert(at, slot);

@@ -8,7 +8,7 @@ use super::citation::Citations;
 use super::dispatch::execute;
 use super::effect::Effects;
 use super::input::{Input, Outcome};
-use super::voucher::CheckedVouchers;
+use super::voucher_batch::CheckedVouchers;
 use crate::format::{
     kind, ChannelStatus, Code, Genesis, HoldStatus, NameKind, PrincipalType, RecordView, Scope,
 };

@@ -7,11 +7,11 @@ use crate::format::{BlockEnvelope, BlockView};
 ///
 /// Layout: u32 envelope index in the block, u32 record index in the envelope, u64 first sequence
 /// number of the envelope, envelope ID (16), signer (32), record (128).
-pub const CUT_BYTES: usize = 64 + RECORD_BYTES;
+pub const EXTRACTED_RECORD_BYTES: usize = 64 + RECORD_BYTES;
 
 /// The reason why records could not be extracted from a block.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum CutError {
+pub enum ExtractError {
     #[error("invalid block: {0}")]
     NoBlock(String),
     #[error("sequence number {0} is not in the block")]
@@ -22,13 +22,13 @@ pub enum CutError {
 
 /// Returns the records with the given sequence numbers, with envelope metadata.
 ///
-/// The output has [`CUT_BYTES`] per sequence number, in the order given.
+/// The output has [`EXTRACTED_RECORD_BYTES`] per sequence number, in the order given.
 ///
 /// # Errors
-/// [`CutError`] if the block is malformed or does not contain one of the records.
-pub fn cut_records(block: &[u8], sequences: &[u64]) -> Result<Vec<u8>, CutError> {
+/// [`ExtractError`] if the block is malformed or does not contain one of the records.
+pub fn cut_records(block: &[u8], sequences: &[u64]) -> Result<Vec<u8>, ExtractError> {
     let block = Block::parse(block)?;
-    let mut out = Vec::with_capacity(sequences.len() * CUT_BYTES);
+    let mut out = Vec::with_capacity(sequences.len() * EXTRACTED_RECORD_BYTES);
     for &sequence in sequences {
         let (number, index) = block.place(sequence)?;
         let envelope = &block.envelopes[number];
@@ -46,8 +46,8 @@ pub fn cut_records(block: &[u8], sequences: &[u64]) -> Result<Vec<u8>, CutError>
 /// Returns the CONT records that follow the given records, concatenated.
 ///
 /// # Errors
-/// [`CutError`] if the block is malformed or does not contain a record or its CONTs.
-pub fn cut_conts(block: &[u8], sequences: &[u64]) -> Result<Vec<u8>, CutError> {
+/// [`ExtractError`] if the block is malformed or does not contain a record or its CONTs.
+pub fn cut_conts(block: &[u8], sequences: &[u64]) -> Result<Vec<u8>, ExtractError> {
     let block = Block::parse(block)?;
     let mut out = Vec::new();
     for &sequence in sequences {
@@ -58,7 +58,7 @@ pub fn cut_conts(block: &[u8], sequences: &[u64]) -> Result<Vec<u8>, CutError> {
         let conts = view
             .records_bytes()
             .get(start..start + count * RECORD_BYTES)
-            .ok_or(CutError::NoConts(sequence))?;
+            .ok_or(ExtractError::NoConts(sequence))?;
         out.extend_from_slice(conts);
     }
     Ok(out)
@@ -72,9 +72,9 @@ struct Block<'a> {
 }
 
 impl<'a> Block<'a> {
-    fn parse(bytes: &'a [u8]) -> Result<Self, CutError> {
-        let view =
-            BlockView::parse(bytes).map_err(|refusal| CutError::NoBlock(refusal.to_string()))?;
+    fn parse(bytes: &'a [u8]) -> Result<Self, ExtractError> {
+        let view = BlockView::parse(bytes)
+            .map_err(|refusal| ExtractError::NoBlock(refusal.to_string()))?;
         Ok(Self {
             first: view.header().first_sequence(),
             record_count: view.header().record_count(),
@@ -83,11 +83,11 @@ impl<'a> Block<'a> {
     }
 
     /// Returns a record's envelope index and its index within that envelope.
-    fn place(&self, sequence: u64) -> Result<(usize, usize), CutError> {
+    fn place(&self, sequence: u64) -> Result<(usize, usize), ExtractError> {
         let place = sequence
             .checked_sub(self.first)
             .filter(|&place| place < u64::from(self.record_count))
-            .ok_or(CutError::Outside(sequence))? as u32;
+            .ok_or(ExtractError::Outside(sequence))? as u32;
         let behind = self
             .envelopes
             .partition_point(|envelope| envelope.first_record <= place);

@@ -9,7 +9,7 @@ use super::effect::{Cause, Effects, Source};
 use super::input::{self, Outcome};
 use crate::format::limits::{MAX_SHARES, RATIO_UNITS};
 use crate::format::{account_flag, Id16, ZERO_ID};
-use crate::kernel::rows::portion::{portion, split};
+use crate::kernel::rows::pro_rata::{portion, split};
 use crate::kernel::rows::{
     broken, difference, sum, Account, Grant, GrantLife, Hold, Pin, Share, Shares, Slot,
 };
@@ -86,12 +86,12 @@ fn is_kept(state: &State, grant: &Grant) -> bool {
 }
 
 /// Blocks a capture that would pay a suspended pool's grant funds to the pool's owner.
-pub fn check_not_kept(state: &State, hold: &Hold, payee: &Account) -> Outcome {
+pub fn check_not_suspended_self_payment(state: &State, hold: &Hold, payee: &Account) -> Outcome {
     let shares = state.shares.get(hold.shares).parts();
     shares.iter().try_for_each(|share| {
         let grant = grant_of(state, state.accounts.get(share.account).id);
         let pool = state.accounts.get(state.grants.get(grant).pool);
-        input::check_not_kept(state, pool, payee)
+        input::check_not_suspended_self_payment(state, pool, payee)
     })
 }
 

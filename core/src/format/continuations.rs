@@ -29,7 +29,7 @@ pub fn cont_hash(conts: &[u8]) -> Hash32 {
 ///
 /// # Errors
 /// `MALFORMED`, with the index of the invalid record.
-pub fn check_grid_shape(envelope: EnvelopeView<'_>) -> Result<(), Refusal> {
+pub fn check_record_structure(envelope: EnvelopeView<'_>) -> Result<(), Refusal> {
     let mut conts_due = 0;
     for (index, record) in envelope.records().enumerate() {
         let is_cont = record.kind() == kind::CONT;
@@ -76,7 +76,7 @@ pub fn check_grid_shape(envelope: EnvelopeView<'_>) -> Result<(), Refusal> {
 
 /// An iterator over an envelope's head records, each with its CONT records.
 ///
-/// If the envelope fails [`check_grid_shape`], iteration never panics. It stops at the first head
+/// If the envelope fails [`check_record_structure`], iteration never panics. It stops at the first head
 /// whose CONTs extend past the envelope.
 #[derive(Debug, Clone)]
 pub struct Heads<'a> {

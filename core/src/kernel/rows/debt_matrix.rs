@@ -7,7 +7,7 @@
 
 use std::sync::Arc;
 
-use super::exact::{difference, sum};
+use super::checked_math::{difference, sum};
 
 /// A member's index in the debt matrix.
 pub type Place = u8;
