@@ -259,7 +259,7 @@ def require_principal_reader(reader: Reader, principal: bytes) -> None:
     if not may_read_limits(reader, principal):
         raise DeniedError(
             "only a principal's own keys and AUDIT keys can read its data; this key belongs to "
-            f"principal {reader.principal.hex()}"
+            f"{reader.principal.hex()}"  # released commands parse "this key belongs to ID"
         )
 
 
@@ -273,7 +273,7 @@ def require_envelope_reader(reader: Reader, principal: bytes | None) -> None:
     if principal is not None and not may_read_envelope(reader, principal):
         raise DeniedError(
             "only the signing principal's keys and AUDIT keys can read an envelope; this key "
-            f"belongs to principal {reader.principal.hex()}"
+            f"belongs to {reader.principal.hex()}"
         )
 
 

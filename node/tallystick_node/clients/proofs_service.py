@@ -90,7 +90,9 @@ class ProofService(ReadService):
         if found is None:
             return pb.GetReceiptResponse()
         receipt = await _proved(self.proofs.receipt(found, sequence, account, party), context)
-        receipt = receipt.with_checkpoint(await self.steps.with_genesis_signatures(receipt.checkpoint))
+        receipt = receipt.with_checkpoint(
+            await self.steps.with_genesis_signatures(receipt.checkpoint)
+        )
         return pb.GetReceiptResponse(receipt=receipt.encode().encode())
 
 

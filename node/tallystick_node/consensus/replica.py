@@ -457,7 +457,9 @@ class Replica:
     def _receive_append(self, peer: int, frame: bytes) -> None:
         consensus, now_ns = self._consensus, self._machine.clock_ns()
         is_small = len(frame) <= FAST_PATH_VERIFY_BYTES and self._machine.has_fast_paths
-        if not (is_small and consensus.receive_fast_path(peer, frame, now_ns, self._checker.passes)):
+        if not (
+            is_small and consensus.receive_fast_path(peer, frame, now_ns, self._checker.passes)
+        ):
             consensus.receive(peer, frame, now_ns, self.fitness.taken_until_ns())
 
     def _can_store(self, peer: int, frame_bytes: int) -> bool:

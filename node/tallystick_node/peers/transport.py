@@ -44,7 +44,11 @@ from tallystick_node.limits import (
     UNREACHABLE_S,
 )
 from tallystick_node.peers.certificates import LinkCertificates
-from tallystick_node.peers.direct_connections import DirectConnectionRejectedError, OutboundConnection, dial
+from tallystick_node.peers.direct_connections import (
+    DirectConnectionRejectedError,
+    OutboundConnection,
+    dial,
+)
 from tallystick_node.peers.grpc_streams import BROKEN, GrpcStream, channel_to, is_cancelling
 from tallystick_node.peers.handshake import Handshakes
 from tallystick_node.peers.identity import NodeIdentity

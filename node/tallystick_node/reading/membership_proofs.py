@@ -77,7 +77,9 @@ class MembershipProofs:
     membership: Callable[[], Membership]
     ask: Callable[[int, int], Awaitable[bytes | None]]
     _known: tuple[int, History] = field(init=False)
-    _shown: Note | None = field(default=None, init=False)  # the latest result of `with_genesis_signatures`
+    _shown: Note | None = field(
+        default=None, init=False
+    )  # the latest result of `with_genesis_signatures`
 
     def __post_init__(self) -> None:
         self._known = 0, History.from_genesis(self.genesis)

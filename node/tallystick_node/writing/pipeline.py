@@ -278,7 +278,9 @@ class Pipeline:
             if size <= SMALL_VERIFY_BYTES:
                 admission = self.verifier.check(messages, now_ns)
             # Not with a backlog, where inline batches would starve the event loop.
-            elif size <= FAST_PATH_VERIFY_BYTES and standing is Standing.KNOWN and not self._waiting:
+            elif (
+                size <= FAST_PATH_VERIFY_BYTES and standing is Standing.KNOWN and not self._waiting
+            ):
                 admission = await self.verifier.check_fast_path(messages, now_ns)
             else:
                 admission = await self.verifier.check_in_thread(messages, now_ns)
