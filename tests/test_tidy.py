@@ -30,6 +30,7 @@ RULES: tuple[Rule, ...] = (
     text_rules.no_conflict_markers,
     text_rules.no_machine_paths,
     text_rules.no_registry_addresses,
+    text_rules.standard_terms,
     text_rules.whitespace,
 )
 
@@ -106,6 +107,9 @@ BAD: tuple[tuple[Rule, str, str], ...] = (
     (text_rules.no_machine_paths, NODE, 'x = "/' + 'root/data"\n'),
     (text_rules.no_registry_addresses, "Makefile", "pip --index-" + "url x\n"),
     (text_rules.no_registry_addresses, "README.md", "https://pypi.org/" + "simple/x\n"),
+    (text_rules.standard_terms, NODE, 'x = f"{percent} is no discount"\n'),
+    (text_rules.standard_terms, "README.md", "Make a back-up.\n"),
+    (text_rules.standard_terms, KERNEL, "// The node is away.\n"),
     (text_rules.whitespace, NODE, "x = 1 \n"),
     (text_rules.whitespace, NODE, "\tx = 1\n"),
     (text_rules.whitespace, NODE, "x = 1\r\n"),
@@ -160,6 +164,8 @@ GOOD: tuple[tuple[Rule, str, str], ...] = (
     (text_rules.no_conflict_markers, "README.md", "=======\n"),
     (text_rules.no_machine_paths, "README.md", "https://example.org/home/x and docs/work/x\n"),
     (text_rules.no_registry_addresses, "README.md", "https://pypi.org/project/tallystick\n"),
+    (text_rules.standard_terms, NODE, "x = a if b is None else amend(c)  # `roster` is older\n"),
+    (text_rules.standard_terms, NODE, 'log.info("the peer is away")\n'),
     (text_rules.whitespace, "Makefile", "all:\n\techo\n"),
     (text_rules.whitespace, NODE, ""),
 )

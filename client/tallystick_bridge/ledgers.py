@@ -138,7 +138,9 @@ async def retrying(what: str = "") -> AsyncIterator[None]:
     except TallystickError as error:
         if what:
             LOG.warning("%s will be retried: %s: %s", what, error.code, error.details)
-        await asyncio.sleep(limits.UNREACHABLE_RETRY_S if error.retryable else limits.POSITION_EVERY_S)
+        await asyncio.sleep(
+            limits.UNREACHABLE_RETRY_S if error.retryable else limits.POSITION_EVERY_S
+        )
     except Exception:  # one bad response must not stop the other routes and holds
         LOG.exception("%s failed and will be retried.", what or "A request")
         await asyncio.sleep(limits.POSITION_EVERY_S)

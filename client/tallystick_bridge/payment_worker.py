@@ -225,7 +225,9 @@ class PaymentWorker:
             if each.reason is None:
                 self._wait(each, f"{self._route.target} cannot pay: {code.name}")
         going_back = [each for each in payments if each.reason and each.done is None]
-        for each, code in await self._transfer(await self._within_mark_budget(going_back), decided_ns):
+        for each, code in await self._transfer(
+            await self._within_mark_budget(going_back), decided_ns
+        ):
             self._wait(each, f"{self._route.target} cannot send the mark: {code.name}")
 
     def _within_risk(self, payments: list[_Payment]) -> list[_Payment]:

@@ -103,7 +103,9 @@ class Settings:
     def __post_init__(self) -> None:
         """Rejects a fixed rate for a profile that does not support one."""
         if self.transfers_per_s is not None and not SHAPES[self.profile].supports_open_loop:
-            able = ", ".join(profile for profile, shape in SHAPES.items() if shape.supports_open_loop)
+            able = ", ".join(
+                profile for profile, shape in SHAPES.items() if shape.supports_open_loop
+            )
             raise BenchError(
                 f"the profile {self.profile} does not support --rate; use one of: {able}"
             )

@@ -331,7 +331,7 @@ def refuses_other_units(world: World, name: str, case: Case, symbol: str) -> Non
 
 # These are named like amounts, but are factors without a unit.
 FACTORS = {"card publish --rate"}
-# Needs a second ledger, so `tests/cluster/test_paying_abroad.py` covers it.
+# Needs a second ledger, so `tests/cluster/test_cross_ledger_payments.py` covers it.
 ABROAD = {"transfer --at-most"}
 
 

@@ -263,7 +263,11 @@ async def test_crowds_at_the_port_keep_no_node_out(cluster, monkeypatch, is_defe
     blocks = await cluster.commit(1)
     host, _, port = cluster.addresses[1].peer.rpartition(":")
     proof = a_caller(cluster, None).proofs.make(2)  # for another node
-    sayings = (MAX_SILENT_PEERS + 20) * [b""] + MAX_UNPROVEN_PEER_CONNECTIONS * [b"\x16\x03"] + 20 * [proof]
+    sayings = (
+        (MAX_SILENT_PEERS + 20) * [b""]
+        + MAX_UNPROVEN_PEER_CONNECTIONS * [b"\x16\x03"]
+        + 20 * [proof]
+    )
     crowd = []
     for saying in sayings:
         reader, writer = await asyncio.open_connection(host, int(port))

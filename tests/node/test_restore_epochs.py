@@ -99,7 +99,9 @@ def test_who_decided_once_does_not_decide_today(
         replace(identity, restorations=(note,)),
     )
     check_restoration_signatures(restored, membership, EVERYBODY, 9)
-    check_restoration_signatures(restored, membership, operators, 10)  # once started, operators may change
+    check_restoration_signatures(
+        restored, membership, operators, 10
+    )  # once started, operators may change
     with pytest.raises(WrongStoreError, match="operators in office: 1"):
         check_restoration_signatures(restored, membership, operators, 9)
 

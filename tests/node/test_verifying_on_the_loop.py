@@ -6,7 +6,7 @@ import threading
 
 import pytest
 from tests.node.test_pipeline import Rig, codes, rig
-from tests.node.test_small_work import noting
+from tests.node.test_worker_fast_path import noting
 
 from tallystick_cluster.population import fresh_id, sealed
 from tallystick_ledger.codes import Code

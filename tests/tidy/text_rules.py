@@ -4,7 +4,7 @@ import re
 from collections.abc import Iterator
 from typing import Final
 
-from tests.tidy.source import Finding, Source
+from tests.tidy.source import Finding, Source, matches
 
 MAX_LINE_LENGTH: Final = 100
 CODE_SUFFIXES: Final = (".py", ".pyi", ".rs", ".proto", ".sh", "Makefile", ".ci/run")
@@ -25,6 +25,46 @@ REGISTRY_ADDRESSES: Final = (
 )
 
 CONFLICT_MARKERS: Final = ("<" * 7 + " ", ">" * 7 + " ")
+
+# Phrases that avoid the field's term, each with what to write instead. The list guards against a
+# relapse; passing it does not make a text clear.
+NONSTANDARD_PHRASES: Final = {
+    r"(?-i:is none)[.,:;]": "is invalid",
+    r"\} (?:is|are) no (?!longer|more)": "is not a valid ...",
+    r"(?:is|are) th(?:at|ose) of": "matches, belongs to",
+    r"(?:for|after|of|in|at most|returns|takes) so many": "the name of the count",
+    r"goes by": "uses",
+    r"anew": "again",
+    r"for good": "permanently",
+    r"(?:is|was|are|were) away": "is unreachable",
+    r"dear(?:er|est)?": "expensive",
+    r"mend(?:s|ed|ing)?": "fix, repair",
+    r"(?:is|are|was|were) told": "is notified, is called with",
+    r"stands? in (?!for)": "is in",
+    r"(?:for|without) company": "for a batch, alone",
+    r"under way": "in flight, in progress",
+    r"(?:short|long) ways?": "fast path, general path",
+    r"back-ups?": "backup",
+    r"change[sd]? over": "upgrade",
+    r"(?:a|the|its|each) roster": "membership",
+    r"upkeep": "hold renewal",
+    r"abroad": "on another ledger",
+    r"make it\.": "nothing",
+}
+# These define the list, or must say what an earlier release said.
+_MAY_USE_ANY_PHRASE: Final = (
+    "CONTRIBUTING.md",
+    "*/_aliases.txt",
+    "tests/test_tidy.py",
+    "tests/tidy/*",
+    "tests/released/*",
+)
+_PHRASE: Final = re.compile(
+    rf"(?:(?<![\w`./-])|(?=\}}))(?:{'|'.join(f'({each})' for each in NONSTANDARD_PHRASES)})(?![\w`])",
+    re.IGNORECASE,
+)
+# Operators search their logs for released events, so those keep their wording.
+_LOG_EVENT: Final = re.compile(r'log\.\w+\(\s*(?:"[^"]*"\s*)+')
 
 
 def line_length(source: Source) -> Iterator[Finding]:
@@ -69,3 +109,15 @@ def no_conflict_markers(source: Source) -> Iterator[Finding]:
     for number, line in enumerate(source.lines, start=1):
         if line.startswith(CONFLICT_MARKERS):
             yield Finding(source.path, number, "merge conflict marker")
+
+
+def standard_terms(source: Source) -> Iterator[Finding]:
+    """Text uses the terms of the field: CONTRIBUTING.md, "Writing"."""
+    if matches(source.path, _MAY_USE_ANY_PHRASE):
+        return
+    replacements = list(NONSTANDARD_PHRASES.values())
+    text = _LOG_EVENT.sub(lambda event: "\n" * event[0].count("\n"), source.text)
+    for found in _PHRASE.finditer(text):
+        number = text.count("\n", 0, found.start()) + 1
+        better = replacements[found.lastindex - 1]
+        yield Finding(source.path, number, f"instead of {found[0]!r}, write: {better}")

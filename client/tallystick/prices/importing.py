@@ -234,7 +234,9 @@ class Reader:
                 self.report.note(Action.ADDED, Reason.FREE_ZERO, entry, draft.what, draft.literal)
                 yield draft
 
-    def _without_incomplete_bands(self, entry: str, kept: list[Draft], lost: list[Draft]) -> Iterator[Draft]:
+    def _without_incomplete_bands(
+        self, entry: str, kept: list[Draft], lost: list[Draft]
+    ) -> Iterator[Draft]:
         """Drops a price if a higher band of the same meter was rejected."""
         for draft in kept:
             above = [d for d in lost if d.slot == draft.slot and d.above > draft.above]

@@ -491,7 +491,9 @@ class Holds(Resource):
         """
         hold = self._ids.plain(HoldId, hold)
         work = self._connection.send(build(Release, hold, reason), signer, deadline_s)
-        return await self._connection.finisher.run_shielded(work, f"Releasing the hold {hold.hex()}")
+        return await self._connection.finisher.run_shielded(
+            work, f"Releasing the hold {hold.hex()}"
+        )
 
     async def get(
         self,

@@ -165,7 +165,9 @@ def focus_row(
         "BillingPeriodEnd": _instant(month_end_ns),
         "BillingPeriodStart": _instant(month_start_ns),
         "ChargeCategory": "Usage",
-        "ChargeClass": "Correction" if _corrects_earlier_period(of, posting, month_start_ns) else None,
+        "ChargeClass": "Correction"
+        if _corrects_earlier_period(of, posting, month_start_ns)
+        else None,
         "ChargeDescription": f"{what} {by or posting.sequence}",
         "ChargeFrequency": "Usage-Based",
         "ChargePeriodEnd": _instant(start_ns + _NS_PER_S),

@@ -147,7 +147,9 @@ def _json_reason(text: str, error: json.JSONDecodeError) -> str:
         return "trailing comma; delete the comma after the last element"
     if rest[:1] in {"}", "]"} and text[: error.pos].rstrip().endswith(","):
         return "trailing comma; delete the comma before this bracket"
-    return _paste_error_hint(rest) or _JSON_REASONS.get(error.msg, error.msg[:1].lower() + error.msg[1:])
+    return _paste_error_hint(rest) or _JSON_REASONS.get(
+        error.msg, error.msg[:1].lower() + error.msg[1:]
+    )
 
 
 def _paste_error_hint(rest: str) -> str:

@@ -244,7 +244,9 @@ def check(
     signers = note.signers([*publishers, *cosigners])
     published = frozenset(publishers[key] for key in signers if key in publishers)
     if not published:
-        raise _missing_signatures_error(has_unknown)("no node of the ledger has signed the checkpoint")
+        raise _missing_signatures_error(has_unknown)(
+            "no node of the ledger has signed the checkpoint"
+        )
     # A cosignature does not name its signer, so a key shared by two nodes counts only once.
     cosigned = {key.public_key: cosigners[key] for key in signers if key in cosigners}
     cosigning = frozenset(cosigned.values())

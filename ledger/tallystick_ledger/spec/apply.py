@@ -131,7 +131,9 @@ def _parse(state: State, data: bytes) -> Block:
         )
     if any(envelope.header.ledger_id != state.ledger_id for envelope in block.envelopes):
         raise BlockError("the block contains an envelope for a different ledger")
-    if header.rules_version != state.log_version and not proposals.is_approved_upgrade_block(state, block):
+    if header.rules_version != state.log_version and not proposals.is_approved_upgrade_block(
+        state, block
+    ):
         raise BlockError(
             f"the block uses rules version {header.rules_version}, but the ledger uses version "
             f"{state.log_version}"

@@ -64,7 +64,9 @@ def limit(hold: HoldRow, terms: TermsRow | None) -> int:
     return hold.maximum + (0 if terms is None else terms.debt_limit)
 
 
-def allows_late_capture(state: State, hold: HoldRow, terms: TermsRow | None, *, final: bool) -> bool:
+def allows_late_capture(
+    state: State, hold: HoldRow, terms: TermsRow | None, *, final: bool
+) -> bool:
     """Returns whether an expired hold's overrun policy allows a late final capture."""
     caps_come_late = state.rules_at(hold.expires_at_ns).caps_come_late
     signed = (Overrun.DEBT, Overrun.CAP) if caps_come_late else (Overrun.DEBT,)

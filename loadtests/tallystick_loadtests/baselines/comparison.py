@@ -136,7 +136,11 @@ def compare(
         ClusterError: A ledger cluster could not be created or started.
     """
     directory = directory.resolve()  # the programs run in other working directories
-    plan = [(peer, each) for peer in _found(names, directory) for each in _profiles_to_run(peer, profile)]
+    plan = [
+        (peer, each)
+        for peer in _found(names, directory)
+        for each in _profiles_to_run(peer, profile)
+    ]
     return Comparisons(
         nodes,
         seconds,

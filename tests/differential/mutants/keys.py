@@ -70,7 +70,9 @@ def one_line_takes_all_room(patch: pytest.MonkeyPatch) -> None:
 def late_captures_are_for_debts_alone(patch: pytest.MonkeyPatch) -> None:
     original = debts.allows_late_capture
 
-    def allows_late_capture(state: State, hold: HoldRow, terms: TermsRow | None, *, final: bool) -> bool:
+    def allows_late_capture(
+        state: State, hold: HoldRow, terms: TermsRow | None, *, final: bool
+    ) -> bool:
         is_debt = terms is not None and terms.debt_limit > 0
         return is_debt and original(state, hold, terms, final=final)
 

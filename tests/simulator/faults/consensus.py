@@ -80,7 +80,9 @@ def a_leader_hands_over_to_anybody(patch: pytest.MonkeyPatch) -> None:
 
 @planted(says="a payment took", scene=clocks.a_leader_ahead_meets_the_third)
 def a_leader_waits_for_a_block_that_all_refuse(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(leader_eligibility.LeaderEligibility, "_is_blocked_by_future_block", lambda *_: False)
+    patch.setattr(
+        leader_eligibility.LeaderEligibility, "_is_blocked_by_future_block", lambda *_: False
+    )
 
 
 @planted(says="far ahead of all clocks", scene=liars.a_leader_makes_a_year_pass)

@@ -124,7 +124,9 @@ def _table(
     """
     sheet = Sheet(made, names, texts, period.zone)
     keys = [
-        by for by in BREAKDOWNS if by not in _OPTIONAL_BREAKDOWNS or (details and any(made.flows[by]))
+        by
+        for by in BREAKDOWNS
+        if by not in _OPTIONAL_BREAKDOWNS or (details and any(made.flows[by]))
     ]
     return Table(
         ("", "count>", "in>", "out>", "on hold>"),
