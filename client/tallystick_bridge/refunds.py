@@ -64,7 +64,7 @@ class _Queue:
     delay_s: float = 0.0
 
 
-class NotYet(Exception):  # noqa: N818 - says what happened
+class NotYet(Exception):  # noqa: N818 - a public name
     """The refund cannot be forwarded yet, because its hold is still open."""
 
 

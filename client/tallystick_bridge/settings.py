@@ -56,7 +56,7 @@ def _not_blank(value: object) -> object:
 
 def _text(value: object) -> object:
     if not isinstance(value, str):
-        raise ValueError('must be a quoted string, such as "0.15 USD", to avoid rounding')  # noqa: TRY004 - pydantic's
+        raise ValueError('must be quoted, as in "0.15 USD", to avoid rounding')  # noqa: TRY004
     return value
 
 

@@ -3,7 +3,8 @@
     from tallystick_gateway import Gateway, Settings, run
 
 Before a call, the gateway holds the most that it can cost on the customer's account. Afterwards it
-charges the usage. It is a client of the ledger like any other. docs/guides/gateway.md is its manual.
+charges the usage. It is a client of the ledger like any other. docs/guides/gateway.md is its
+manual.
 
 Imports run downwards through this list:
 

@@ -321,7 +321,7 @@ class Budgets(CustomLogger):  # type: ignore[misc]  # LiteLLM is not there when 
         """Returns the call that a response belongs to. The caller must end it.
 
         Raises:
-            Refusal: There is none.
+            Refusal: The response has no call.
         """
         call = self._calls.pop(_name_in(data), None)
         if call is None:

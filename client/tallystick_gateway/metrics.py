@@ -1,4 +1,4 @@
-"""A gateway's Prometheus metrics, served on a port of their own. docs/guides/gateway.md lists them."""
+"""A gateway's Prometheus metrics, served on their own port. See docs/guides/gateway.md."""
 
 import logging
 from collections.abc import Callable, Iterable

@@ -71,8 +71,9 @@ class Reporter(Screen):
             f"longest {latency['max']:,.0f} ms (the outage)",
             "RESERVEs refused": refused or "none",
             "leader killed": f"node {outage.node}; no responses for {outage.silent_s:.2f} s, then node "
-            f"{outage.successor} took over; caught up {outage.back_s:.2f} s after its restart",
-            "sent twice": f"{outage.repeated_answers:,} envelopes, each returning its original result",
+            f"{outage.successor} took over; caught up {outage.back_s:.2f} s after its "
+            "restart",
+            "sent twice": f"{outage.repeated_answers:,} envelopes, same result each time",
         }
         for label, value in facts.items():
             self._console.print(f"{label:<17} {value}", soft_wrap=True)

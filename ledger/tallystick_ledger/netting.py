@@ -1,7 +1,7 @@
 """Computes net positions and the payments that settle a netting window.
 
 These pure functions are shared by the rules, the operator that builds a SETTLE, and verifiers.
-Source: semantics.md, "What a window comes to".
+Source: semantics.md, "Net positions".
 """
 
 import hashlib

@@ -103,7 +103,8 @@ class Result:
     Attributes:
         code: OK, or the reason why the record was rejected.
         detail: For ATOMIC_ABORTED, the index of the failed record. For LIMIT_EXCEEDED, a
-            `LimitDetail`. For a SETTLE blocked by a member, the index of its position. Otherwise 0.
+            `LimitDetail`. For a SETTLE blocked by a member, the index of its position. For a
+            pending proposal, the number of missing signatures. Otherwise 0.
     """
 
     code: Code = Code.OK

@@ -100,7 +100,7 @@ class Work:
     """A budget and a shuffled list of response lengths from the Azure trace."""
 
     def __init__(self, seed: int, streams: int) -> None:
-        generator = random.Random(seed)  # noqa: S311 - a workload, no secret
+        generator = random.Random(seed)  # noqa: S311 - not a secret
         lengths = [max(1, each.generated_tokens) for each in load_usage(TRACE_ROWS)]
         generator.shuffle(lengths)
         mean = sum(lengths) // len(lengths)

@@ -88,7 +88,7 @@ class Traffic:
         self._each = accounts // len(self._parties)
         # The accounts of each principal. The first one holds the initial funds.
         self._accounts = [party.account_ids for party in self._parties]
-        self._chance = random.Random(1)  # noqa: S311 - a workload, no secret
+        self._chance = random.Random(1)  # noqa: S311 - not a secret
 
     def openings(self) -> Iterator[bytes]:
         """Yields envelopes that open all accounts except each principal's first."""

@@ -46,7 +46,7 @@ def voucher_messages(number: int, population: Population) -> list[bytes]:
 
     Messages must be sent in order of `number`, starting at 0. `population` must have channels.
     """
-    generator = random.Random(number)  # noqa: S311 - a workload, no secret
+    generator = random.Random(number)  # noqa: S311 - not a secret
     payees = population.payees
     payee = payees[number % len(payees)]
     keys = [SigningKey(seed) for seed in _parts(payee.channel_seeds, SEED_BYTES)]
@@ -74,7 +74,7 @@ def voucher_messages(number: int, population: Population) -> list[bytes]:
 
 def hold_messages(seed: int, population: Population) -> list[bytes]:
     """Returns one message with an envelope of holds and an envelope of their captures."""
-    generator = random.Random(seed)  # noqa: S311 - a workload, no secret
+    generator = random.Random(seed)  # noqa: S311 - not a secret
     payer = generator.choice(population.parties[:-PAYEES])
     payee = generator.choice(population.parties[-PAYEES:])
     count = HOLDS_PER_MESSAGE
@@ -109,7 +109,7 @@ def usage_messages(seed: int, population: Population) -> list[bytes]:
     offers = population.offers
     if offers is None:
         raise ValueError("the usage profile requires published rate cards")
-    generator = random.Random(seed)  # noqa: S311 - a workload, no secret
+    generator = random.Random(seed)  # noqa: S311 - not a secret
     payer = generator.choice(population.parties[:-PAYEES])
     place = generator.randrange(PAYEES)
     payee = population.parties[-PAYEES:][place]

@@ -261,7 +261,7 @@ class Session:
             return StreamDriver(target, messages, window)
         if self.profile is Profile.UNARY:
             return UnaryDriver(target, messages, window)
-        generator = random.Random()  # noqa: S311 - a workload, no secret
+        generator = random.Random()  # noqa: S311 - not a secret
         return CallerDriver(target, self.population.parties[0], window, generator)
 
     def _drive(self, driver: Driver, pacer: Pacer, seconds: float) -> Outcome:

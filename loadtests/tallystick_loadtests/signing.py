@@ -115,7 +115,7 @@ def _jobs(profile: Profile, count: int) -> tuple[Job, int]:
 
 def bulk_messages(seed: int, population: Population) -> list[bytes]:
     """Returns one full envelope of random transfers among the first party's accounts."""
-    generator = random.Random(seed)  # noqa: S311 - a workload, no secret
+    generator = random.Random(seed)  # noqa: S311 - not a secret
     party = population.parties[0]
     ids = party.account_ids
     count = len(ids)
@@ -137,7 +137,7 @@ def packed_messages(seed: int, population: Population) -> list[bytes]:
 
 def single_messages(seed: int, population: Population, count: int = SINGLES_PER_JOB) -> list[bytes]:
     """Returns `count` envelopes with one random transfer each."""
-    generator = random.Random(seed)  # noqa: S311 - a workload, no secret
+    generator = random.Random(seed)  # noqa: S311 - not a secret
     parties = population.parties
     keys = [SigningKey(party.seed) for party in parties]
     accounts = b"".join(party.accounts for party in parties)

@@ -216,8 +216,7 @@ class Node:
         self.store = Store.open(
             self.config.directory / DATABASE_DIRECTORY, identity, database=self._rows
         )
-        # after the open: the marker is written under its lock
-        check_replaced(self.config.directory)
+        check_replaced(self.config.directory)  # only now: it needs the store's lock
         log_end_first = range(self.store.last_index, 0, -1)
         rules = newest_rules(self.store.payload(index) or b"" for index in log_end_first)
         refuse_draft(self.config.directory, rules or self.genesis.rules_version)
@@ -503,7 +502,7 @@ class Node:
             await work  # type: ignore[misc]
         except asyncio.CancelledError:
             raise
-        except BaseException as error:  # noqa: BLE001 - a Rust panic is no Exception
+        except BaseException as error:  # noqa: BLE001 - includes Rust panics
             fatal(name, error)
 
     def _ledger_now_ns(self) -> int:

@@ -83,7 +83,7 @@ class Worker:
         self._is_on_loop = True
         try:
             work(*what)
-        except BaseException as error:  # noqa: BLE001 - a Rust panic is no Exception
+        except BaseException as error:  # noqa: BLE001 - includes Rust panics
             fatal(self._name, error)
         self._is_on_loop = False
         self._hear()
@@ -100,7 +100,7 @@ class Worker:
             while self._told:
                 hear, what = self._told.popleft()
                 hear(*what)
-        except BaseException as error:  # noqa: BLE001 - a Rust panic is no Exception
+        except BaseException as error:  # noqa: BLE001 - includes Rust panics
             fatal(self._name, error)
         self._is_heard = False
 
@@ -119,7 +119,7 @@ class Worker:
                 work(*what)
                 self._done_count += 1
                 idle = self._idle
-        except BaseException as error:  # noqa: BLE001 - a Rust panic is no Exception
+        except BaseException as error:  # noqa: BLE001 - includes Rust panics
             fatal(self._name, error)
 
 

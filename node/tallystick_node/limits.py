@@ -232,7 +232,7 @@ UNVERIFIED_BYTES: Final = 64 * _KIB
 MAX_BLOCK_BODY_BYTES: Final = 1 * _MIB
 # The weight of a correction, so a block stays within its citation limit. A netting weighs 16.
 CORRECTION_BYTES: Final = MAX_BLOCK_BODY_BYTES // MAX_CITED_RECORDS
-# Total size of messages awaiting a response; above it, clients are told to retry. Each message is
+# Total size of messages awaiting a response; above it, clients are asked to retry. Each message is
 # charged an overhead, which also bounds the number of small ones.
 MAX_IN_FLIGHT_BYTES: Final = 64 * _MIB
 MESSAGE_OVERHEAD_BYTES: Final = 2 * _KIB

@@ -1,4 +1,4 @@
-"""Everything that a release made public still works. docs/reference/public-api.md says what is public."""
+"""Everything that a release made public (docs/reference/public-api.md) still works."""
 
 import pytest
 from tests.released import interfaces, python_api, snapshot

@@ -29,7 +29,7 @@ CONFLICT_MARKERS: Final = ("<" * 7 + " ", ">" * 7 + " ")
 # Phrases that avoid the field's term, each with what to write instead. The list guards against a
 # relapse; passing it does not make a text clear.
 NONSTANDARD_PHRASES: Final = {
-    r"(?-i:is none)[.,:;]": "is invalid",
+    r"(?<!there )(?-i:is none)[.,:;]": "is invalid",
     r"\} (?:is|are) no (?!longer|more)": "is not a valid ...",
     r"(?:is|are) th(?:at|ose) of": "matches, belongs to",
     r"(?:for|after|of|in|at most|returns|takes) so many": "the name of the count",
@@ -42,7 +42,7 @@ NONSTANDARD_PHRASES: Final = {
     r"(?:is|are|was|were) told": "is notified, is called with",
     r"stands? in (?!for)": "is in",
     r"(?:for|without) company": "for a batch, alone",
-    r"under way": "in flight, in progress",
+    r'under way(?!"$)': "in flight, in progress",
     r"(?:short|long) ways?": "fast path, general path",
     r"back-ups?": "backup",
     r"change[sd]? over": "upgrade",
@@ -61,7 +61,7 @@ _MAY_USE_ANY_PHRASE: Final = (
 )
 _PHRASE: Final = re.compile(
     rf"(?:(?<![\w`./-])|(?=\}}))(?:{'|'.join(f'({each})' for each in NONSTANDARD_PHRASES)})(?![\w`])",
-    re.IGNORECASE,
+    re.IGNORECASE | re.MULTILINE,
 )
 # Operators search their logs for released events, so those keep their wording.
 _LOG_EVENT: Final = re.compile(r'log\.\w+\(\s*(?:"[^"]*"\s*)+')

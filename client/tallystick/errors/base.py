@@ -56,7 +56,7 @@ class ConfigurationError(TallystickError):
     default_advice = "Correct it and try again."
 
 
-class InvalidArgument(TallystickError, ValueError):  # noqa: N818 - says what happened
+class InvalidArgument(TallystickError, ValueError):  # noqa: N818 - a public name
     """An argument is invalid. Nothing was sent to the ledger."""
 
     code = "INVALID_ARGUMENT"
@@ -70,7 +70,7 @@ class InvalidVoucher(InvalidArgument):
     default_advice = Code.BAD_VOUCHER.advice
 
 
-class HoldExhausted(TallystickError):  # noqa: N818 - says what happened
+class HoldExhausted(TallystickError):  # noqa: N818 - a public name
     """The observed usage exceeds the hold, and the hold could not be increased.
 
     `__cause__` gives the reason.
@@ -94,7 +94,7 @@ class InvalidQuote(InvalidArgument):
     default_advice = Code.BAD_QUOTE.advice
 
 
-class ConnectionFailed(TallystickError):  # noqa: N818 - says what happened
+class ConnectionFailed(TallystickError):  # noqa: N818 - a public name
     """No node was reachable before the deadline. Nothing was committed or read."""
 
     code = "CONNECTION_FAILED"
@@ -106,7 +106,7 @@ class ConnectionFailed(TallystickError):  # noqa: N818 - says what happened
     )
 
 
-class AccessDenied(TallystickError):  # noqa: N818 - says what happened
+class AccessDenied(TallystickError):  # noqa: N818 - a public name
     """The caller is not authenticated, or not authorized to make this request."""
 
     code = "ACCESS_DENIED"
@@ -122,7 +122,7 @@ class ProtocolError(TallystickError):
     default_advice = "Check that the versions of client and node are compatible."
 
 
-class LedgerForked(TallystickError):  # noqa: N818 - says what happened
+class LedgerForked(TallystickError):  # noqa: N818 - a public name
     """Two signed checkpoints of the ledger contradict each other.
 
     Attributes:
@@ -171,7 +171,7 @@ class LedgerRestored(LedgerForked):
         self.decisions = decisions
 
 
-class OutcomeUnknown(TallystickError):  # noqa: N818 - says what happened
+class OutcomeUnknown(TallystickError):  # noqa: N818 - a public name
     """An envelope was sent, but it is not known whether it was committed.
 
     Do not resend its records in a new envelope until `client.resolve(error)` returns NEVER. If only

@@ -11,7 +11,7 @@ if TYPE_CHECKING:  # keeps `tallystick --help`, which imports this module, fast
     from tallystick_ledger.records import ReturnReason
 
 
-class NoRoute(TallystickError):  # noqa: N818 - says what happened
+class NoRoute(TallystickError):  # noqa: N818 - a public name
     """No relayer offers an acceptable route to the payee. Nothing was reserved.
 
     Attributes:
@@ -29,7 +29,7 @@ class NoRoute(TallystickError):  # noqa: N818 - says what happened
         self.reasons = dict(reasons)
 
 
-class ReferenceTaken(TallystickError):  # noqa: N818 - says what happened
+class ReferenceTaken(TallystickError):  # noqa: N818 - a public name
     """The idempotency key was already used for a different request.
 
     Nothing was reserved.
@@ -54,7 +54,7 @@ class PaymentError(TallystickError):
         self.account = account
 
 
-class PaymentReturned(PaymentError):  # noqa: N818 - says what happened
+class PaymentReturned(PaymentError):  # noqa: N818 - a public name
     """The relayer released the hold, returning the funds and the fee to the payer.
 
     Attributes:
@@ -77,7 +77,7 @@ class PaymentExpired(PaymentReturned):
     default_advice = "Ask the payee whether it was paid before retrying with a new reference."
 
 
-class PaymentUnderWay(PaymentError):  # noqa: N818 - says what happened
+class PaymentUnderWay(PaymentError):  # noqa: N818 - a public name
     """The cross-ledger payment appears to be pending, and the relayer may still pay."""
 
     code = "PAYMENT_UNDER_WAY"
@@ -86,7 +86,7 @@ class PaymentUnderWay(PaymentError):  # noqa: N818 - says what happened
     default_advice = "Do not pay again. Call bridges.outcome() with the hold later."
 
 
-class PaymentUnproved(PaymentError):  # noqa: N818 - says what happened
+class PaymentUnproved(PaymentError):  # noqa: N818 - a public name
     """The relayer captured the hold, but there is no proof that the payee was paid.
 
     Attributes:

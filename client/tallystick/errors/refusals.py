@@ -140,7 +140,7 @@ class Receipt:
         return self
 
 
-class RecordRefused(TallystickError):  # noqa: N818 - says what happened
+class RecordRefused(TallystickError):  # noqa: N818 - a public name
     """The envelope was committed, but the ledger rejected one of its records.
 
     The record is in the log with its result code, but had no effect.
@@ -179,7 +179,7 @@ def record_refused(code: Code, index: int, detail: int, receipt: Receipt) -> Rec
     )
 
 
-class Refused(TallystickError):  # noqa: N818 - says what happened
+class Refused(TallystickError):  # noqa: N818 - a public name
     """The envelope was rejected as a whole, and none of its records were executed.
 
     Attributes:

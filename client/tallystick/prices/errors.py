@@ -37,7 +37,7 @@ class UnpricedReason(Enum):
     NO_BAND = "the price list covers only shorter requests"
 
 
-class Unpriced(PriceError):  # noqa: N818 - says what happened
+class Unpriced(PriceError):  # noqa: N818 - a public name
     """A usage includes a meter for which the rate card has no price.
 
     Attributes:
@@ -60,7 +60,7 @@ class Unpriced(PriceError):  # noqa: N818 - says what happened
         self.reason = reason
 
 
-class UnknownModel(PriceError):  # noqa: N818 - says what happened
+class UnknownModel(PriceError):  # noqa: N818 - a public name
     """The price catalog has no such provider or model."""
 
     code = "UNKNOWN_MODEL"
@@ -81,7 +81,7 @@ class LineReason(Enum):
     OVERLAP = "two lines price the same meter at the same time and threshold"
 
 
-class LineRefused(PriceError):  # noqa: N818 - says what happened
+class LineRefused(PriceError):  # noqa: N818 - a public name
     """A price line is invalid, or overlaps another line on the same rate card."""
 
     code = "LINE_REFUSED"
@@ -112,7 +112,7 @@ class UsageReason(Enum):
     PART = "the response is incomplete, and the missing part affects the price"
 
 
-class UsageRefused(PriceError):  # noqa: N818 - says what happened
+class UsageRefused(PriceError):  # noqa: N818 - a public name
     """The usage in an API response is missing, inconsistent or ambiguous.
 
     Attributes:
@@ -131,7 +131,7 @@ class UsageRefused(PriceError):  # noqa: N818 - says what happened
         self.field = field
 
 
-class BookUnreadable(PriceError):  # noqa: N818 - says what happened
+class BookUnreadable(PriceError):  # noqa: N818 - a public name
     """A price catalog file is missing or malformed."""
 
     code = "BOOK_UNREADABLE"

@@ -93,7 +93,7 @@ class Alternative:
     week: WeekSet = WHOLE_WEEK
 
 
-class ConditionUnreadable(ValueError):  # noqa: N818 - says what happened
+class ConditionUnreadable(ValueError):  # noqa: N818 - a public name
     """A conditional price in a genai-prices catalog is malformed."""
 
     def __init__(self, reason: Reason) -> None:

@@ -13,7 +13,7 @@ Special cases:
 - `above_Nk` fields and `tiered_pricing` ranges become bands. A band applies to the whole request
   above its threshold, which is the range's lower bound. Ranges must be contiguous from 0.
 - `off_peak_pricing` overrides some prices during its windows, and the regular prices cover the rest
-  of the week. Hours are in UTC. The weekday is that of the request, not of the window's start, in
+  of the week. Hours are in UTC. The weekday comes from the request, not from the window's start, in
   UTC or in the block's zone, which must not have daylight saving time.
 - `input_cost_per_token_cache_hit` is an alias of the cache-read price. If they differ, both are
   rejected.

@@ -40,7 +40,7 @@ def bare_name(model: str) -> str:
     return _AROUND.sub("", model.lower().rpartition("/")[2])
 
 
-class RuleUnreadable(ValueError):  # noqa: N818 - says what happened
+class RuleUnreadable(ValueError):  # noqa: N818 - a public name
     """A model matching rule is malformed or too complex."""
 
 

@@ -7,8 +7,8 @@
 A hold closes on a final capture, on release, or at expiry. Captures are cumulative, so repeating
 one never charges twice. The ledger prunes a hold an hour after it closes.
 
-If a response's cost is only known as it streams, report it with `observe` (see
-`tallystick.holding.sizing`), or with `observe_usage` for a hold with a rate card.
+If a response's cost is only known as it streams, report it with `observe` (see `Sizing`), or with
+`observe_usage` for a hold with a rate card.
 
 The payer (an OWNER or SPEND key) creates and extends holds. The payee (OWNER or METER) captures and
 releases them.
@@ -127,9 +127,7 @@ class Holds(Resource):
             reference: Your own ID for the hold: a string, or an integer below 2**128.
             unique: Whether to use `reference` as the idempotency key.
             idempotency_key: A reference that this principal cannot reuse, by default for 100 days.
-                See `client.status()`.
-            sizing: A strategy that reserves less at first and grows up to `maximum`. See
-                `tallystick.holding.sizing`. By default the full maximum is reserved.
+            sizing: A `Sizing` that starts below `maximum` and grows. Default: reserve all of it.
             payee: The payee's signer, for captures and the release, if this process has it.
             terms: The rate card, model, tiers and regions that price the hold. With a quote, use
                 `quote.terms(model)`. None creates a flat hold, where the payee states amounts.
@@ -147,8 +145,7 @@ class Holds(Resource):
 
         Raises:
             AccountNotFound: An account does not exist, or `payer_account` is not the signer's.
-            AccountRefused: An account is frozen, closed, in a different unit, or an issuance
-                account.
+            AccountRefused: An account is frozen, closed, in another unit, or an issuance account.
             InsufficientFunds: The balance is too low, even for the smallest amount `sizing` tries.
             FundsHeld: The balance is sufficient, but part of it is on hold.
             HoldRefused: The expiry is too soon or too late (EXPIRY_INVALID).
@@ -161,8 +158,7 @@ class Holds(Resource):
             QuoteNotFound: The quote is for another principal, or was not attached.
             QuoteRefused: The quote has expired, has an invalid signature, or its cap is too low.
             MandateNotFound: The mandate does not exist or is not the signer's.
-            MandateRefused: The mandate has ended, or its cap would be exceeded, counting open
-                holds.
+            MandateRefused: The mandate has ended, or open holds and charges would exceed its cap.
         """
         reference, unique = resolve_idempotency_key(idempotency_key, reference, unique)
         mandate = self._ids.plain(MandateId, mandate)
@@ -318,8 +314,7 @@ class Holds(Resource):
             hold: The hold's ID.
             additional: The amount to add, in minor units. May be 0.
             expires_in_s: The new expiry, in seconds from now.
-            expires_at_ns: The new expiry in Unix nanoseconds. Overrides `expires_in_s`. If both are
-                None, the expiry is unchanged.
+            expires_at_ns: The new expiry in Unix ns; overrides `expires_in_s`. Default: unchanged.
             under_mandate: Whether the signer is a payee that created the hold under a mandate.
             signer: The payer's signer, or the payee's under a mandate.
             deadline_s: Timeout in seconds.
@@ -368,16 +363,14 @@ class Holds(Resource):
             source: The party that counted the usage.
             occurred_at_ns: When the usage occurred, in Unix nanoseconds, or 0 if unknown.
             usage: For a hold with `terms`, the cumulative usage, which must cost exactly `amount`.
-            destination: The hold's destination, to report it as paid. Requires `final` and
-                `delivered`.
+            destination: The hold's destination, to report it paid. Needs `final` and `delivered`.
             delivered: The sequence number of the transfer on the other ledger.
             signer: The payee's signer.
             deadline_s: Timeout in seconds.
 
         Raises:
             HoldNotFound: The hold is not the signer's, or was closed some time ago.
-            HoldExpired: The hold has expired, including the grace period of a hold with a debt
-                limit.
+            HoldExpired: The hold has expired, including any grace period for a debt limit.
             HoldRefused: The hold is closed, the amount decreased or exceeds the maximum, the signer
                 is the payer, or the destination does not match.
             AccountRefused: The payee's account is frozen or closed.
@@ -424,8 +417,7 @@ class Holds(Resource):
             deadline_s: Timeout in seconds for each request.
 
         Raises:
-            LookupError: The key cannot read the hold, the hold is flat, or its quote was not
-                passed.
+            LookupError: The key cannot read the hold, it is flat, or its quote was not passed.
             Unpriced: The card has no price for part of the usage. Nothing was sent.
             TallystickError: See `capture`.
         """

@@ -4,7 +4,7 @@
         await client.orders.sign(order)
 
 Proposals include new operators, AUDIT, REGISTER and OPERATE keys, and time zones. They take effect
-once a quorum of operators has signed the same bytes. See docs/operations/deploy.md.
+once a quorum of operators has signed the same bytes. See docs/operations/membership.md.
 
 A malicious node could show a different record under the same number. The client therefore gets the
 list from several nodes, and refuses to sign a proposal that differs from the one listed.

@@ -4,7 +4,7 @@
     state = await client.rules.upgrade(3, [approval, *others])
 
 An approval is specific to a ledger and a version, and does not expire. An upgrade waits for all
-nodes, except those that the operators declare `Lost`. See docs/operations/deploy.md.
+nodes, except those that the operators declare `Lost`. See docs/operations/upgrade.md.
 """
 
 import asyncio

@@ -51,7 +51,7 @@ from tallystick_ledger.records import (
 from tallystick_ledger.results import Cause, Effect
 
 
-class UnknownMovement(TallystickError):  # noqa: N818 - says what happened
+class UnknownMovement(TallystickError):  # noqa: N818 - a public name
     """A record or effect moves funds in a way that this version does not support."""
 
     code = "UNKNOWN_MOVEMENT"

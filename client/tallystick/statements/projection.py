@@ -109,7 +109,7 @@ WHERE account = ? AND cause = 'GRANT' AND side = 'debit'
 """
 
 
-class ProjectionDamaged(TallystickError):  # noqa: N818 - says what happened
+class ProjectionDamaged(TallystickError):  # noqa: N818 - a public name
     """The projection is inconsistent with itself or with the ledger."""
 
     code = "PROJECTION_DAMAGED"

@@ -75,14 +75,14 @@ class DirectConnection(asyncio.Protocol):
         return is_open and size_bytes <= wire.MAX_LINK_MESSAGE_BYTES
 
     def send(self, message: bytes, timeout_s: float) -> Answering:
-        """Sends a message; returns a future of the answer, which fails if that is late or lost.
+        """Sends a message and returns a future for its response.
 
         Args:
-            message: Envelopes back to back.
-            timeout_s: When to give up.
+            message: Concatenated envelopes.
+            timeout_s: The timeout, after which the future fails.
 
         Raises:
-            grpc.aio.AioRpcError: The link has ended.
+            grpc.aio.AioRpcError: The connection is closed.
         """
         if self._transport is None:
             fail(grpc.StatusCode.UNAVAILABLE, "the direct connection is closed")

@@ -99,7 +99,7 @@ def _read_metadata(token: bytes | None) -> tuple[tuple[str, bytes], ...] | None:
     return None if token is None else ((METADATA_KEY, token),)
 
 
-class NotConnected(Exception):  # noqa: N818 - says what happened; never leaves the SDK
+class NotConnected(Exception):  # noqa: N818 - a public name; never leaves the SDK
     """The connection to a node failed, so nothing was sent.
 
     Attributes:

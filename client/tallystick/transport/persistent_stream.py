@@ -32,7 +32,7 @@ _PORT_DIGITS: Final = 5
 _ENDED: Final = "the node ended the call"
 
 
-class StreamUnavailable(Exception):  # noqa: N818 - says what happened; never leaves the SDK
+class StreamUnavailable(Exception):  # noqa: N818 - a public name; never leaves the SDK
     """The node rejected the stream without reading the message. Use a unary call."""
 
 

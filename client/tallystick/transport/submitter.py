@@ -5,8 +5,7 @@ MiB of envelopes is signed and sent together. There is no batching timer: a sing
 in the next event loop iteration, and those that arrive while the window is full go together when it
 opens. Batches therefore grow with load. Signing starts while the queue fills (`EarlySigning`).
 
-On the fast path, a message goes over a direct connection and every record succeeds. Anything else
-is handled by a delivery task (`delivery.py`). Other nodes must confirm a rejection before it is
+A task delivers each message (`delivery.py`). Other nodes must confirm a rejection before it is
 final (`reading/confirmation.py`).
 """
 

@@ -78,7 +78,7 @@ def _summary(directions: Sequence[Direction]) -> str:
     if refunds := sum(len(each.refunds_due) for each in directions):
         said.append(f"{_count(refunds, 'refund')} not yet passed on.")
     if others := sum(len(each.by_others) for each in directions):
-        said.append(f"{_count(others, 'fitting transfer')} not tied to an agent.")
+        said.append(f"{_count(others, 'fitting transfer')} not tied to a relayer.")
     if not_judged := sum(each.not_judged_count for each in directions):
         said.append(
             f"Not proved: {_count(not_judged, 'record')} beyond the other log; audit later logs."
@@ -109,7 +109,7 @@ class _DirectionPrinter:
             Table(columns, list(self._rows(agent))).print()
         shorter = "Cannot be judged yet, the log of {} is shorter"
         self._list("Faults", direction.faults, self._payment)
-        self._list("Under way", direction.having(Verdict.UNDER_WAY), self._payment)
+        self._list("In progress", direction.having(Verdict.UNDER_WAY), self._payment)
         self._list(shorter.format(there), direction.having(Verdict.NOT_JUDGED), self._payment)
         elsewhere = f"{shorter.format(here)} or the hold is elsewhere"
         self._list(elsewhere, direction.without_hold, self._transfer)
@@ -144,7 +144,7 @@ class _DirectionPrinter:
         back = self._money(payment.refunded_there, payment.unit)
         owed = self._money(payment.refund_due, self._payers_unit(payment))
         capture = f"record {payment.held.ended_at} of {self._here}"
-        return f"the payee gave back {back}; the agent owes {owed} of {capture}"
+        return f"the payee refunded {back}; the relayer owes {owed} of {capture}"
 
     def _payment(self, payment: Payment) -> str:
         held = payment.held
@@ -169,7 +169,7 @@ class _DirectionPrinter:
         differs = next((f"; {each.misfit}" for each in payment.paid if each.misfit), "")
         is_elsewhere = any(each.sequence != held.delivered for each in payment.paid)
         details = {
-            Fault.NOT_DELIVERED: f"{cites}; the agent paid by {paid}" if is_elsewhere else cites,
+            Fault.NOT_DELIVERED: f"{cites}; the relayer paid by {paid}" if is_elsewhere else cites,
             Fault.PAID_AND_RETURNED: f"{paid}, and record {held.ended_at} of {here}",
             Fault.PAID_AND_EXPIRED: f"{paid}; the hold ended {expiry}",
         }

@@ -2,7 +2,7 @@
 
 Signatures are verified in batches, which is only safe if `seed` is 32 unpredictable bytes, fresh
 for each call (`secrets.token_bytes(32)`). Results depend on neither the seed nor the thread count.
-All functions release the GIL, and no input can cause a panic.
+Verification releases the GIL, and no input can cause a panic.
 """
 
 from collections.abc import Sequence

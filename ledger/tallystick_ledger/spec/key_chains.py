@@ -2,7 +2,7 @@
 
 A rotation chain (`line` in the code) is a key together with its successors. Limits and delegation
 apply to whole chains, so neither rotation nor overlapping keys create a second budget. Revoking a
-key also revokes its successors. Source: semantics.md, "Lines of keys".
+key also revokes its successors. Source: semantics.md, "Key chains".
 """
 
 from dataclasses import replace

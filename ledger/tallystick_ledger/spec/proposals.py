@@ -2,7 +2,7 @@
 
 A proposal (`order` in the code) is a record about the ledger itself, such as a KEY that adds an
 AUDIT key. It is fully checked each time an operator signs it, and takes effect with the signature
-that completes the quorum. Source: semantics.md, "Orders" and "Rules versions".
+that completes the quorum. Source: semantics.md, "Proposals" and "Rules versions".
 """
 
 import hashlib

@@ -144,7 +144,6 @@ def key_revoke(state: State, place: Place, record: Key) -> None:
     revoked = found(state.keys.get(record.key), Code.KEY_NOT_FOUND)
     require(revoked.principal == record.principal, Code.KEY_NOT_FOUND)
     by_operators = state.keys[place.signing_key].scope is Scope.OPERATE
-    # Cannot fail: an operator's principal has no other keys beside the one of the genesis.
     require(not by_operators or revoked.scope in OPERATORS_SCOPES, Code.SCOPE_DENIED)
     doomed = _keys_revoked_with(state, place, revoked)
     require(len(doomed) > 0, Code.KEY_STATE)

@@ -47,7 +47,7 @@ from tallystick_node.peers.identity import (
 
 FORMAT: Final = "tallystick/joining/v1"
 JOINING_FILE: Final = "joining.json"
-# Invitations expire because the nodes' addresses and the CAs change over time.
+# Invitations expire because the nodes' addresses and the CAs can change.
 VALID_NS: Final = 30 * 24 * 3600 * 1_000_000_000
 # Fingerprint lengths. An attacker who swaps the file could brute-force a short prefix.
 FINGERPRINT_DIGITS: Final = 40

@@ -1,23 +1,24 @@
-"""Committed entries through the kernel, by a worker.
+"""Applies committed log entries to the state machine, in log order.
 
-Theory of operation. Committed entries arrive in log order from the event loop. The worker runs
-the kernel (the GIL is released), writes one batch of derived rows (unsynced: replay rebuilds them),
-and tells the loop of the result. Small blocks take less than the way to the worker and back: they
-are applied on the loop, while the worker has nothing to do. State is checkpointed after so many
-bytes of log; a restart loads the newest checkpoint and replays the tail.
+The event loop delivers committed entries in log order. A worker thread runs the kernel (with the
+GIL released), writes the derived rows in one batch (unsynced, since replay rebuilds them) and
+reports the result to the loop. Small blocks cost less than the thread handoff, so they are applied
+on the loop when the worker is idle. A snapshot is taken after a configured amount of log; a restart
+loads the latest snapshot and replays the rest.
 
-On a follower mostly nobody waits for a block. Then very small ones gather for some milliseconds and
-are applied in a row, which takes far less than each by itself. A read that waits ends that at once.
+On a follower, usually no request is waiting for a block. Very small blocks are then batched for a
+few milliseconds, which is much cheaper than applying them one by one. A waiting read ends the delay
+immediately.
 
 Invariants:
 
-1. Entries are applied once each, in order, without gaps; a gap ends the process.
-2. What a block cites is read from the log before it is applied (citations.py).
-3. Whoever has an answer can read the block's derived rows. They are written before the loop
-   hears of the block.
-4. The history index is kept up behind the answers (history_index.py), and so are checkpoints
-   (snapshot_writer.py) and segments of old log (sealer.py).
-5. Any failure ends the process: a node that cannot apply what is committed has nothing to say.
+1. Entries are applied exactly once, in order and without gaps. A gap terminates the process.
+2. The records that a block cites are read from the log before it is applied (citations.py).
+3. A client that has received a response can read the block's derived rows. They are written before
+   the event loop is notified.
+4. The history index (history_index.py), snapshots (snapshot_writer.py) and log segments (sealer.py)
+   are maintained in the background and never delay a response.
+5. Any failure terminates the process: a node that cannot apply committed entries must not serve.
 """
 
 import asyncio
@@ -52,17 +53,17 @@ _PAYLOAD: Final = attrgetter("payload")
 def apply_entry(
     kernel: Kernel, store: Store, index: int, payload: bytes, *, threads: int = 1
 ) -> Applied | None:
-    """Applies one committed entry and writes its derived rows.
+    """Applies one committed entry to the kernel and stores its results.
 
     Args:
-        kernel: The state.
-        store: Where the derived rows go, and what the block cites comes from.
-        index: Raft index.
-        payload: A block, or nothing for Raft's own entries.
-        threads: How many verify the signatures of its vouchers.
+        kernel: The state machine.
+        store: Receives the derived rows and supplies the cited records.
+        index: The entry's log index.
+        payload: A block, or empty for Raft's internal entries.
+        threads: Number of threads that verify voucher signatures.
 
     Returns:
-        What the kernel said; None for an entry without a block.
+        The kernel's result, or None if the entry has no block.
 
     Raises:
         DamagedLogError: A record that the block cites cannot be read.
@@ -87,24 +88,25 @@ def apply_entry(
 
 @dataclass(kw_only=True, eq=False)
 class Applier:
-    """Applies what is committed. `put` and `stop` belong to the event loop.
+    """Applies committed entries in log order. Call `put` and `stop` on the event loop.
 
     Attributes:
-        kernel: State as of `applied_index`.
-        store: Derived rows and checkpoints.
-        history: Told of every block.
-        applied_index: Last index that the kernel has applied.
+        kernel: The state as of `applied_index`.
+        store: Stores derived rows and snapshots.
+        history: The history index, notified of every block.
+        applied_index: The last log index that the kernel has applied.
         on_applied: Called on the event loop with (index, term, applied).
-        metrics: Phase histograms.
-        checkpoint_every_bytes: Log applied between two checkpoints, at least.
-        threads: How many verify the signatures of vouchers.
-        machine: For workers and a clock.
-        charge: Told of each block of the last day that was applied.
-        on_new_nodes: Called on the event loop with the state's table of nodes when a block has
-            changed that, before `on_applied`.
-        is_awaited: Whether somebody waits for what is committed. Who begins to wait calls `hurry`.
-        is_next: Whether nothing has to leave or be written first: the node leads, and all its log
-            is committed.
+        metrics: Latency histograms for each phase.
+        checkpoint_every_bytes: Minimum amount of log to apply between two snapshots.
+        threads: Number of threads that verify voucher signatures.
+        machine: Provides workers and a clock.
+        charge: Called with each applied block that is less than a day old.
+        on_new_nodes: Called on the event loop with the node table when a block changes it, before
+            `on_applied`.
+        is_awaited: Returns whether a request is waiting for committed entries. A request that
+            starts waiting calls `hurry`.
+        is_next: Returns whether no message or write should go first, because the node is the leader
+            and its whole log is committed.
     """
 
     kernel: Kernel

@@ -78,9 +78,7 @@ class Rule:
 
 
 _ANYBODY: Final = Rule("anybody", Token.NONE)
-_PINNED_PEERS: Final = Rule(
-    "the other nodes of the genesis, with the pinned certificate", Token.NONE
-)
+_PINNED_PEERS: Final = Rule("the other members, with their pinned certificates", Token.NONE)
 
 RULES: Final[dict[str, Rule]] = {
     _LEDGER + "Submit": Rule("anybody; authorized by the signatures in the request", Token.NONE),
@@ -123,7 +121,7 @@ RULES: Final[dict[str, Rule]] = {
     _PEER + "Entry": _PINNED_PEERS,
     _PEER + "Vitals": _PINNED_PEERS,
     _PEER + "Recover": Rule(
-        "nodes of the genesis that have lost their disks; authorized by operators' signatures",
+        "members that have lost their disks; authorized by operators' signatures",
         Token.NONE,
     ),
     _HEALTH + "Check": _ANYBODY,

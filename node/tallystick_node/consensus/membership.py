@@ -8,7 +8,7 @@ could elect two leaders that commit different blocks. Five guards prevent this:
 
 1. A node does not campaign while it has a committed but unapplied MEMBERS block.
 2. A leader proposes MEMBERS only after it has applied all earlier MEMBERS blocks.
-3. The Raft core receives the new configuration before it is told that the block is applied.
+3. The Raft core receives the new configuration before it learns that the block is applied.
 4. A candidate that learns from a vote response that a MEMBERS block is committed steps down. The
    log comparison would keep this safe anyway, but no election should count votes under two
    configurations.

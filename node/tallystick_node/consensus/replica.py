@@ -355,7 +355,7 @@ class Replica:
             raise ProposalRefusedError(str(error)) from error
         except NotLeaderError:
             raise
-        except BaseException as error:  # noqa: BLE001 - PanicException is no Exception
+        except BaseException as error:  # noqa: BLE001 - includes Rust panics
             fatal("consensus", error)
         return place
 
@@ -514,7 +514,7 @@ class Replica:
         try:
             step(*what)
             return self._carry_out(peer)
-        except BaseException as error:  # noqa: BLE001 - PanicException is no Exception
+        except BaseException as error:  # noqa: BLE001 - includes Rust panics
             fatal("consensus", error)
 
     # -- outputs -----------------------------------------------------------------------------------

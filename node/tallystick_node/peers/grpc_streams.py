@@ -1,4 +1,4 @@
-"""gRPC client streams to peers that run release 0.1.
+"""gRPC client streams to peers that run release 0.2.0 or earlier.
 
 They replace direct TLS connections (direct_connections.py) during a rolling upgrade. Log repairs
 use the same channels.

@@ -1,8 +1,8 @@
 """The SQLite file that stores the audit log.
 
 SQLite suits a log that is written rarely, searched by people and must survive a crash. At the size
-limit, the oldest entries are deleted and `complete_since_ns` advances. Errors are those of
-`sqlite3`. A plain `DatabaseError` means corruption; after any other error, the file is intact.
+limit, the oldest entries are deleted and `complete_since_ns` advances. Errors come from `sqlite3`.
+A plain `DatabaseError` means corruption; after any other error, the file is intact.
 """
 
 import sqlite3

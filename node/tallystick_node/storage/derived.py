@@ -93,7 +93,7 @@ class DerivedRows(NameRows, OperatorRows, MembershipChangeRows, TreeRows):
             self.put_steps(batch, steps)
             self.put_applied_index(batch, index)
             database.write(batch)
-        except BaseException as error:  # noqa: BLE001 - nothing that fails here may be survived
+        except BaseException as error:  # noqa: BLE001 - any failure here is fatal
             fatal("apply: write", error)
 
     def put_applied_index(self, batch: WriteBatch, index: int) -> None:

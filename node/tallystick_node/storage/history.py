@@ -8,11 +8,10 @@ consecutive records, as pages sorted by account (see the core's `_history.pyi`).
 |---|---|
 | level (1) ‖ first sequence number (8) ‖ account (16) ‖ sequence number (8) | page |
 
-Numbers are big-endian, and the last two fields are those of the page's first posting. The
-*catalogue*, a row in the default family, lists the live runs in log order, without gaps. It is
-updated only after all pages of a new run are written, in one batch with the deletion of the
-replaced runs. Unlisted pages are leftovers from a crash, and are deleted before their keys are
-reused.
+Numbers are big-endian, and the last two fields come from the page's first posting. The *catalogue*,
+a row in the default family, lists the live runs in log order, without gaps. It is updated only
+after all pages of a new run are written, in one batch with the deletion of the replaced runs.
+Unlisted pages are leftovers from a crash, and are deleted before their keys are reused.
 """
 
 import struct
@@ -127,7 +126,7 @@ class HistoryRows:
             batch.delete(CATALOGUE_KEY)
             batch.delete_range(b"\x00", b"\xff", self._database.handles["history"])
             self._database.write(batch)
-        except BaseException as error:  # noqa: BLE001 - nothing that fails here may be survived
+        except BaseException as error:  # noqa: BLE001 - any failure here is fatal
             fatal("history: write", error)
 
     def clear_history_behind(self, end: int) -> None:
@@ -148,7 +147,7 @@ class HistoryRows:
                 for key, page, _ in pages[start : start + HISTORY_PAGES_A_WRITE]:
                     batch.put(run.prefix + key, page, self._database.handles["history"])
                 self._database.write(batch)
-        except BaseException as error:  # noqa: BLE001 - nothing that fails here may be survived
+        except BaseException as error:  # noqa: BLE001 - any failure here is fatal
             fatal("history: write", error)
 
     def publish(self, catalogue: Catalogue, removed: Sequence[Run] = ()) -> None:
@@ -183,7 +182,7 @@ class HistoryRows:
             if catalogue is not None:
                 batch.put(CATALOGUE_KEY, catalogue.encode())
             self._database.write(batch)
-        except BaseException as error:  # noqa: BLE001 - nothing that fails here may be survived
+        except BaseException as error:  # noqa: BLE001 - any failure here is fatal
             fatal("history: write", error)
 
 

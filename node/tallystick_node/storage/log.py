@@ -83,7 +83,7 @@ class LogRows:
             with self._write_lock:
                 self._database.write(batch)
                 self._state = state
-        except BaseException as error:  # noqa: BLE001 - nothing that fails here may be survived
+        except BaseException as error:  # noqa: BLE001 - any failure here is fatal
             fatal("persist: write", error)
 
     def sync(self) -> None:
@@ -93,7 +93,7 @@ class LogRows:
             self._database.sync()
             self._mark.advance(group)
             self._sync_count += 1
-        except BaseException as error:  # noqa: BLE001 - nothing that fails here may be survived
+        except BaseException as error:  # noqa: BLE001 - any failure here is fatal
             fatal("persist: sync", error)
 
     def sync_mark(self) -> None:
@@ -123,7 +123,7 @@ class LogRows:
         if index >= self.open_from:
             return self._put_back_row(index, payloads[index])
         try:
-            return self._sealed.mend(index, payloads)
+            return self._sealed.repair(index, payloads)
         except BaseException as error:  # noqa: BLE001 - as in `write` and `sync`
             fatal("repair", error)
 

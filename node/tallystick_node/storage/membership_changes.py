@@ -88,7 +88,7 @@ class MembershipChangeRows:
             batch.put(key, receipt.encode())
             self._database.write(batch)
             self._database.sync()
-        except BaseException as error:  # noqa: BLE001 - nothing that fails here may be survived
+        except BaseException as error:  # noqa: BLE001 - any failure here is fatal
             fatal("steps: write", error)
         self._proved_count += 1
 

@@ -71,7 +71,7 @@ class NameRows:
                 batch = self._database.batch()
                 batch.put(_COMPLETE, b"", self._database.handles["names"])
                 self._database.write(batch)
-            except BaseException as error:  # noqa: BLE001 - nothing that fails here may be survived
+            except BaseException as error:  # noqa: BLE001 - any failure here is fatal
                 fatal("names: index", error)
         return count
 

@@ -54,7 +54,7 @@ class OperatorRows:
                 cursor.next()
             batch.put(_COMPLETE, b"", self._database.handles["operators"])
             self._database.write(batch)
-        except BaseException as error:  # noqa: BLE001 - nothing that fails here may be survived
+        except BaseException as error:  # noqa: BLE001 - any failure here is fatal
             fatal("operators: index", error)
 
     def update_operators(self, principals: bytes) -> None:

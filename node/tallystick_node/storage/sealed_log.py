@@ -160,7 +160,7 @@ class SealedLog:
         known = self._salvage(named)
         return [each for each in self._indexes(named) if each not in known]
 
-    def mend(self, index: int, payloads: Mapping[int, bytes]) -> bool:
+    def repair(self, index: int, payloads: Mapping[int, bytes]) -> bool:
         """Rewrites a corrupt segment with `payloads` and returns whether its hash matches.
 
         `payloads` must cover all indexes from `lost_with`, and need not be trusted. If the hash
@@ -176,11 +176,11 @@ class SealedLog:
             LogEntry(each, runs[bisect_right(runs, each, key=_first_of) - 1][1], payload_of[each])
             for each in self._indexes(named)
         )
-        mended = write_segment(self.directory, self._ledger_id, before, entries)
+        repaired = write_segment(self.directory, self._ledger_id, before, entries)
         self._open.cache_clear()
-        if mended.name != named.name:
-            mended.path.unlink()
-        return mended.name == named.name
+        if repaired.name != named.name:
+            repaired.path.unlink()
+        return repaired.name == named.name
 
     def _salvage(self, named: _Named) -> dict[int, bytes]:
         """Returns the payloads that can still be read from a segment, by index."""

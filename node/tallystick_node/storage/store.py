@@ -243,7 +243,7 @@ class Store(LogRows, DerivedRows, HistoryRows):
             batch = self._database.batch()
             self.put_applied_index(batch, index)
             self._database.write(batch)
-        except BaseException as error:  # noqa: BLE001 - nothing that fails here may be survived
+        except BaseException as error:  # noqa: BLE001 - any failure here is fatal
             fatal("apply: write", error)
 
     def write_checkpoint(self, applied_index: int, state: bytes | Checkpoint) -> None:
@@ -260,7 +260,7 @@ class Store(LogRows, DerivedRows, HistoryRows):
             self._database.sync()
             self._mark.sync()
             self._checkpoints.write(applied_index, state)
-        except BaseException as error:  # noqa: BLE001 - nothing that fails here may be survived
+        except BaseException as error:  # noqa: BLE001 - any failure here is fatal
             fatal("checkpoint", error)
 
     @property
@@ -316,7 +316,7 @@ class Store(LogRows, DerivedRows, HistoryRows):
                     batch.put(key, value)
             self._database.write(batch)
             self._database.sync()
-        except BaseException as error:  # noqa: BLE001 - nothing that fails here may be survived
+        except BaseException as error:  # noqa: BLE001 - any failure here is fatal
             fatal("peers: pin", error)
 
 

@@ -117,7 +117,7 @@ class TreeRows:
             batch.put(_SIGNED_KEY, row + checksum(row))
             self._database.write(batch)
             self._database.sync()
-        except BaseException as error:  # noqa: BLE001 - nothing that fails here may be survived
+        except BaseException as error:  # noqa: BLE001 - any failure here is fatal
             fatal("proofs: write", error)
 
     def tree_time_ns(self, leaf_count: int) -> int | None:

@@ -15,7 +15,7 @@ lookups, message by message, which keeps the event loop free.
 TOO_LATE is final: the client responds by creating a new envelope. It must therefore never rest on
 the wall clock alone. An earlier copy may still be in flight, here or under a newer leader, and
 takes effect if its block is dated no later than `valid_until`. Only once *log time* has passed that
-point is every such block applied here, with no other possible. Until then, the client is told to
+point is every such block applied here, with no other possible. Until then, the client is asked to
 retry, and `undecided_until_ns` tells the ticker how far log time must advance.
 """
 

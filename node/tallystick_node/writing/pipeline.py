@@ -223,7 +223,7 @@ class Pipeline:
             if self._is_ready(submission, admission, 0):
                 self._propose([submission])
             self.metrics.verify.observe(took_s)
-        except BaseException as error:  # noqa: BLE001 - as in `run`; a Rust panic is no Exception
+        except BaseException as error:  # noqa: BLE001 - as in `run`; includes Rust panics
             fatal("pipeline", error)
         if self.idle:  # rejected: disable the fast path, or a flood could block the loop
             self._wake.set()

@@ -1,10 +1,10 @@
 """Builds Submit responses, with one outcome per envelope.
 
-The layouts are those of SubmitResponse in ledger.proto: a 32-byte outcome per envelope, and a
-16-byte result per record of each ordered envelope. Newly ordered envelopes take their results from
-the applied block. A duplicate gets its original results, and an expired envelope may be a
-duplicate. Both are looked up within a budget (`Lookups`, duplicate_lookup.py), beyond which the
-client is told to retry.
+The layouts match SubmitResponse in ledger.proto: a 32-byte outcome per envelope, and a 16-byte
+result per record of each ordered envelope. Newly ordered envelopes take their results from the
+applied block. A duplicate gets its original results, and an expired envelope may be a duplicate.
+Both are looked up within a budget (`Lookups`, duplicate_lookup.py), beyond which the client is
+asked to retry.
 
 Nothing here loops over records, and envelopes are handled in runs of equal codes: a message can
 hold 2,730 envelopes, and having them all rejected costs the sender nothing.

@@ -4,7 +4,7 @@ A tick is needed when the wall clock has passed one of these times and log time 
 
 - The `valid_until` of an envelope proposed here. Until then, a client cannot be told that it will
   never execute.
-- The `valid_until` of an envelope that arrived too late. Until then, its client is told to retry.
+- The `valid_until` of an envelope that arrived too late. Until then, its client is asked to retry.
 - The expiry of an open hold. The next block releases its funds.
 - The time at which a key recovery replaces a principal's OWNER keys. Until then, nodes do not know
   the new key.

@@ -195,24 +195,23 @@ class LedgerServicer:
     """Missing associated documentation comment in .proto file."""
 
     def Submit(self, request, context):
-        """Orders envelopes and answers when each is committed, or says which were refused. Idempotent:
-        the same bytes get the same results for ever.
+        """Responds once each envelope is committed or rejected. The same bytes get the same results.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def SubmitStream(self, request_iterator, context):
-        """The same as a stream; answers come in the order of the requests.
+        """Streaming form of Submit. Responses are in request order.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def GetRows(self, request, context):
-        """Rows of any table of the state, as far as the key that asks may read them: by their keys, or
-        those that belong to one principal, unit or account, in pages. The reads behind this one, up to
-        GetClaims, are older ways to the same rows.
+        """Returns the rows of any state table that the caller may read, either by key or as a paginated
+        list for one principal, unit or account. The following RPCs, up to GetClaims, are older ways to
+        read the same rows.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -237,21 +236,21 @@ class LedgerServicer:
         raise NotImplementedError('Method not implemented!')
 
     def GetDisputes(self, request, context):
-        """The disputes of a principal's payments, on either side, in pages.
+        """Lists the disputes of payments that a principal made or received.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def GetGrants(self, request, context):
-        """The grants by and to a principal, in pages.
+        """Lists the grants that a principal gave or received.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def GetLimits(self, request, context):
-        """The limits of a principal, its recovery that is pending, and time zones.
+        """Returns a principal's limits and pending key recovery, and time zones.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -264,14 +263,14 @@ class LedgerServicer:
         raise NotImplementedError('Method not implemented!')
 
     def GetNetting(self, request, context):
-        """The netting of a deferred unit.
+        """Returns the netting state of a deferred unit.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def GetCards(self, request, context):
-        """Rate cards. Published ones are for everybody with a key, drafts for their owner.
+        """Returns rate cards. Any key can read published cards; a draft is private to its owner.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -284,14 +283,14 @@ class LedgerServicer:
         raise NotImplementedError('Method not implemented!')
 
     def ListPrices(self, request, context):
-        """The lines of a card, in pages.
+        """Lists the price lines of a rate card.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def GetNames(self, request, context):
-        """The texts of registered names: by id, or by kind and how they begin.
+        """Returns registered names by id. ListNames finds them by kind and prefix.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -304,35 +303,35 @@ class LedgerServicer:
         raise NotImplementedError('Method not implemented!')
 
     def GetMandates(self, request, context):
-        """The mandates that a principal gave and was given, in pages.
+        """Lists the mandates that a principal gave or received.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def GetClaims(self, request, context):
-        """What a principal owes and is owed, in pages.
+        """Lists the claims that a principal owes or is owed.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def GetEnvelope(self, request, context):
-        """By (principal, envelope id) or by a sequence number inside it.
+        """Looks up an envelope by (principal, envelope id), or by the sequence number of a record in it.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ListRecords(self, request, context):
-        """The history of an account, in pages.
+        """Lists the records in an account's history.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Watch(self, request, context):
-        """The history of an account as it grows, from a sequence number on, as this node applies it.
+        """Streams an account's history from a sequence number on, as this node applies it.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -345,63 +344,63 @@ class LedgerServicer:
         raise NotImplementedError('Method not implemented!')
 
     def GetCheckpoint(self, request, context):
-        """What the log tree was at some size, signed and cosigned by this node.
+        """Returns a checkpoint of the log tree at a given size, signed and cosigned by this node.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def GetMembers(self, request, context):
-        """Who the nodes of the ledger were at each size of its log, with proof, in pages.
+        """Lists the ledger's membership changes, with proofs.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def GetReceipt(self, request, context):
-        """What proves a record of an account's history to anybody.
+        """Returns a signed receipt that proves a record of an account's history to a third party.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ListReads(self, request, context):
-        """What was read with AUDIT keys on this node, in pages. Each node knows its own answers only.
+        """Lists the audit log of reads made with AUDIT keys. Each node logs only the reads it served.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ListOperatorActs(self, request, context):
-        """The envelopes that the operators have signed, in pages.
+        """Lists the envelopes that operators have signed.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def GetOrders(self, request, context):
-        """What waits until more operators have signed it.
+        """Returns the proposals that are waiting for more operator signatures.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def NameLost(self, request, context):
-        """Names nodes that are lost for good: this node does not wait for them when the rules change.
+        """Declares nodes permanently lost, so that this node does not wait for them in a rules upgrade.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def OfferCertificates(self, request, context):
-        """Brings a node newer certificates: of its own key, and of TLS authorities that operators named.
+        """Offers the node a renewed certificate for its key, or certificates of approved CAs.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def GetBlocks(self, request, context):
-        """Blocks of the log, in pages, for back-ups.
+        """Lists the blocks of the log, for backups.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -26,9 +26,9 @@ if _version_not_supported:
 
 
 class PeerStub:
-    """Two one-way streams to each peer: votes and heartbeats never wait behind a block. The messages on
-    the wire are raw Raft frames (core/src/raft/frame.rs), not protobuf; answers travel on the other
-    node's own streams. Call metadata: `tallystick-ledger-id-bin`, `tallystick-raft-id`,
+    """Each node opens two one-way streams to each peer, so votes and heartbeats never wait behind a
+    block. The messages are raw Raft frames (core/src/raft/frame.rs), not protobuf. Responses travel
+    on the peer's own streams. Call metadata: `tallystick-ledger-id-bin`, `tallystick-raft-id`,
     `tallystick-incarnation-bin`.
     """
 
@@ -66,9 +66,9 @@ class PeerStub:
 
 
 class PeerServicer:
-    """Two one-way streams to each peer: votes and heartbeats never wait behind a block. The messages on
-    the wire are raw Raft frames (core/src/raft/frame.rs), not protobuf; answers travel on the other
-    node's own streams. Call metadata: `tallystick-ledger-id-bin`, `tallystick-raft-id`,
+    """Each node opens two one-way streams to each peer, so votes and heartbeats never wait behind a
+    block. The messages are raw Raft frames (core/src/raft/frame.rs), not protobuf. Responses travel
+    on the peer's own streams. Call metadata: `tallystick-ledger-id-bin`, `tallystick-raft-id`,
     `tallystick-incarnation-bin`.
     """
 
@@ -85,31 +85,30 @@ class PeerServicer:
         raise NotImplementedError('Method not implemented!')
 
     def Entry(self, request, context):
-        """The payload of one log entry, for a node that repairs its log. The request is the entry's
-        index, 8 bytes, big-endian. NOT_FOUND: the log ends before it here. DATA_LOSS: it is damaged
-        here, too.
+        """Returns one log entry's payload, for a node that is repairing its log. The request is the
+        entry's index, 8 bytes, big-endian. NOT_FOUND: this node's log ends before it. DATA_LOSS: the
+        entry is corrupt here too.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Vitals(self, request, context):
-        """Eight u64, little-endian: the node's clock, the smallest timestamp that a block behind its log
-        may have, and what a sync of its log takes, all in ns; its term; term and index of the last
-        entry of its log; the newest version of the rules that it knows, and a number that is 0 unless
-        it knows only a draft of that version. Later versions may append to them.
+        """Health probe. Returns eight little-endian u64: the node's clock, the earliest timestamp for its
+        next block and its fsync latency, all in ns; its term; the term and index of its last log
+        entry; the newest rules version that it supports; and a number that is nonzero if it supports
+        only a draft of that version. More fields follow: see peers/health_probes.py.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Recover(self, request, context):
-        """For a node that has lost its directory; its incarnation may be new. The request is empty, or
-        the operators' signed word that it starts anew: u16 length of a recovery, the recovery
-        (docs/format.md section 6), then key and signature of each operator. The answer: u32 number of
-        the newest recovery that is known here, fingerprint of this node's incarnation (16), u64 term,
-        u64 last index of its log, and the restorations of the ledger, if there are any.
-        FAILED_PRECONDITION: the node may not come back, or not now.
+        """Node recovery, for a caller that has lost its directory and may have a new incarnation. The
+        request is empty, or a signed recovery: u16 length, the recovery (format.md section 6), then
+        each operator's key and signature. The response: u32 number of the latest recovery known here,
+        fingerprint of this node's incarnation (16), u64 term, u64 last log index, and the ledger's
+        restorations, if any. FAILED_PRECONDITION: the recovery was rejected.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -152,9 +151,9 @@ def add_PeerServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class Peer:
-    """Two one-way streams to each peer: votes and heartbeats never wait behind a block. The messages on
-    the wire are raw Raft frames (core/src/raft/frame.rs), not protobuf; answers travel on the other
-    node's own streams. Call metadata: `tallystick-ledger-id-bin`, `tallystick-raft-id`,
+    """Each node opens two one-way streams to each peer, so votes and heartbeats never wait behind a
+    block. The messages are raw Raft frames (core/src/raft/frame.rs), not protobuf. Responses travel
+    on the peer's own streams. Call metadata: `tallystick-ledger-id-bin`, `tallystick-raft-id`,
     `tallystick-incarnation-bin`.
     """
 

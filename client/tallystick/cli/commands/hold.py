@@ -455,11 +455,12 @@ def list_holds(
         ]
         columns = ("hold", "payer", "payee", "rest>", "captured>", "age>", "expires in>")
         listed = Table(columns, table)
-        abroad = _destinations(opened, rows)
-        if abroad:
+        destinations = _destinations(opened, rows)
+        if destinations:
             names = Names.of(opened)
             said = [
-                names.destination(abroad[row.hold]) if row.hold in abroad else "" for row in rows
+                names.destination(destinations[row.hold]) if row.hold in destinations else ""
+                for row in rows
             ]
             table_rows = [(*cells, text) for cells, text in zip(table, said, strict=True)]
             listed = Table((*columns, "to pay"), table_rows)
@@ -471,7 +472,7 @@ def list_holds(
             **fields_of(row, "created_at_ns expires_at_ns"),
             "age_s": (now_ns - row.created_at_ns) // _NS_PER_S,
             "expires_in_s": (row.expires_at_ns - now_ns) // _NS_PER_S,
-            "destination": plain_fields(abroad.get(row.hold)) or None,
+            "destination": plain_fields(destinations.get(row.hold)) or None,
         }
         for row in rows
     ]

@@ -63,7 +63,7 @@ def report_of(introduction: Introduction, summary: str, **more: str) -> Report:
         ("ledger", f"{introduction.genesis.origin}  {introduction.ledger_id.hex()}"),
         ("account", introduction.account.hex()),
         ("unit", f"{introduction.symbol}, {counted(introduction.exponent, 'decimal')}"),
-        *([("agent at", introduction.url)] if introduction.url else []),
+        *([("relayer at", introduction.url)] if introduction.url else []),
         ("key", introduction.key.hex()),
         ("fingerprint", introduction.fingerprint),
     ]

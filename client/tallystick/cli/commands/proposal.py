@@ -99,7 +99,7 @@ def sign(
         if found is not None and not fingerprint:
             _compare(found, what, as_json=options.as_json)
         receipt = opened.client.orders.sign(order if found is None or fingerprint else found)
-    options.signed(receipt, f"Order {number} is done: {what}.", number=int(number), what=what)
+    options.signed(receipt, f"Proposal {number} is done: {what}.", number=int(number), what=what)
 
 
 def _compare(order: Order, what: str, *, as_json: bool) -> None:
@@ -111,7 +111,7 @@ def _compare(order: Order, what: str, *, as_json: bool) -> None:
         InvalidArgument: The fingerprint does not match, or only one node reports the proposal.
     """
     if sys.stdin.isatty() and sys.stdout.isatty() and not as_json:
-        typer.echo(for_terminal(f"Order {order.number}: {what}."), err=True)
+        typer.echo(for_terminal(f"Proposal {order.number}: {what}."), err=True)
         typer.echo(f"Fingerprint: {order.fingerprint}", err=True)
         question = f"To sign it, type at least {_TYPED_DIGITS} digits of the fingerprint"
         typed = typer.prompt(question, err=True).strip().lower()

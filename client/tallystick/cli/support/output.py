@@ -45,7 +45,7 @@ _EXIT_CODES: Final[tuple[tuple[type[TallystickError], int], ...]] = (
 )
 
 
-class CommandFailed(TallystickError):  # noqa: N818 - says what happened
+class CommandFailed(TallystickError):  # noqa: N818 - a public name
     """A command failed for a reason with no more specific error. Exit code 1."""
 
     code = "FAILED"

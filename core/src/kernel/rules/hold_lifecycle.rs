@@ -196,11 +196,7 @@ pub fn capture(state: &mut State, effects: &mut Effects, input: &Input<'_>) -> O
     let debt_limit = terms.map_or(0, |terms| terms.debt_limit);
     let is_below = cumulative.saturating_sub(hold.maximum) <= debt_limit;
     require(is_below, Code::CaptureExceedsHold)?;
-    let step = difference(
-        cumulative,
-        charged,
-        "capture is less than the amount already charged",
-    );
+    let step = difference(cumulative, charged, "capture is below prior charges");
     let parts = hold_overrun::split(state, &hold, step);
     // A hold placed under a mandate never creates a claim.
     let may_owe = state.mandate_of(&hold) == ZERO_ID;

@@ -93,11 +93,7 @@ pub fn meter(state: &mut State, effects: &mut Effects, input: &Input<'_>) -> Out
     let served = Some((metered.model, &regions[..]));
     let shares = grant_shares::of_grants(state, input.t, [payer, payee], served, amount);
     let shares = shares.unwrap_or_else(|| Shares::none(amount));
-    let own = difference(
-        amount,
-        shares.totals().0,
-        "grant shares exceed the METER amount",
-    );
+    let own = difference(amount, shares.totals().0, "shares exceed amount");
     check_funds(payer, own)?;
     check_credit_room(payee, amount)?;
 
@@ -126,11 +122,7 @@ fn pay_all(
     payers: Pin,
     shares: &Shares,
 ) {
-    let own = difference(
-        shares.whole,
-        shares.totals().0,
-        "grant shares exceed the METER amount",
-    );
+    let own = difference(shares.whole, shares.totals().0, "shares exceed amount");
     state.post(payers.payer, payers.payee, own);
     let source = Source::of_card(card);
     effects.push_from(state, Cause::Meter, index, payers, own, source);

@@ -317,10 +317,7 @@ impl State {
                     && self.ended.len() + open.len() == self.holds.len(),
                 "hold is in neither the open nor the ended index",
             ),
-            (
-                self.expiries.next_ns() == next,
-                "cached next hold expiry is incorrect",
-            ),
+            (self.expiries.next_ns() == next, "wrong next hold expiry"),
             (
                 self.closings.is_of(closing) && self.closed.is_of(closed),
                 "schedule of closing or closed channels is inconsistent",

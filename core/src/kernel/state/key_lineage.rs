@@ -1,7 +1,7 @@
 //! Key lineage: rotation chains and the delegation tree between them.
 //!
 //! A *line* is a key together with the keys that replaced it by rotation, and is identified by the
-//! slot of its first key. See "Lines of keys" in semantics.md.
+//! slot of its first key. See "Key chains" in semantics.md.
 
 use super::tables::State;
 use crate::format::limits::MAX_ANCESTORS;
