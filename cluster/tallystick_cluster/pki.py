@@ -185,8 +185,8 @@ def grant_certificate(
 ) -> bytes:
     """Issues a CA-signed certificate for the key in a self-signed certificate.
 
-    `certificate_pem` comes from `create_certificate_request`, and only its key is used. `names` lists the
-    node's host names and IP addresses. Returns PEM.
+    `certificate_pem` comes from `create_certificate_request`, and only its key is used. `names`
+    lists the node's host names and IP addresses. Returns PEM.
 
     Raises:
         ValueError: The certificate is not self-signed, so possession of the key is unproven.

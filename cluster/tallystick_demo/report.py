@@ -70,9 +70,11 @@ class Reporter(Screen):
             "envelope latency": f"p50 {latency['p50']:,.1f} ms, p99 {latency['p99']:,.1f} ms, "
             f"longest {latency['max']:,.0f} ms (the outage)",
             "RESERVEs refused": refused or "none",
-            "leader killed": f"node {outage.node}; no responses for {outage.silent_s:.2f} s, then node "
-            f"{outage.successor} took over; caught up {outage.back_s:.2f} s after its "
-            "restart",
+            "leader killed": (
+                f"node {outage.node}; no responses for {outage.silent_s:.2f} s, then "
+                f"node {outage.successor} took over; caught up {outage.back_s:.2f} s "
+                "after its restart"
+            ),
             "sent twice": f"{outage.repeated_answers:,} envelopes, same result each time",
         }
         for label, value in facts.items():

@@ -317,8 +317,8 @@ TEXTS: Final[dict[str, tuple[str, str]]] = {
     ),
     "PRICE_NOT_AGREED": (
         (
-            "The hold does not permit this tier or region, or the mandate does not permit this rate "
-            "card."
+            "The hold does not permit this tier or region, or the mandate does not "
+            "permit this rate card."
         ),
         "Charge only on the terms that the payer agreed to, or ask for a new hold or mandate.",
     ),
@@ -340,8 +340,8 @@ TEXTS: Final[dict[str, tuple[str, str]]] = {
     "PRICE_MISMATCH": (
         "The record's amount does not match the amount computed from the rate card or quote.",
         (
-            "Recompute the amount with the prices at the time of the hold or METER. Exchanges round "
-            "down."
+            "Recompute the amount with the prices at the time of the hold or "
+            "METER. Exchanges round down."
         ),
     ),
     "ZONE_HORIZON": (
@@ -411,8 +411,8 @@ TEXTS: Final[dict[str, tuple[str, str]]] = {
     ),
     "DISPUTE_NOT_FOUND": (
         (
-            "No dispute over this payment was found for this signer. Closed disputes are eventually "
-            "deleted."
+            "No dispute over this payment was found for this signer. Closed "
+            "disputes are eventually deleted."
         ),
         "Check the payment's sequence number and the signing key.",
     ),
@@ -466,8 +466,8 @@ TEXTS: Final[dict[str, tuple[str, str]]] = {
     ),
     "UNIT_DEFERRED": (
         (
-            "A deferred unit only tracks debts. It cannot be issued, burned, lent, exchanged or used "
-            "to settle."
+            "A deferred unit only tracks debts. It cannot be issued, burned, lent, "
+            "exchanged or used to settle."
         ),
         "Use a unit that is not deferred. To take part in netting, send JOIN.",
     ),

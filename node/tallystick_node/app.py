@@ -64,7 +64,7 @@ from tallystick_node.peers.certificates import (
 from tallystick_node.peers.connections import Connections
 from tallystick_node.peers.identity import DATABASE_DIRECTORY, NodeIdentity
 from tallystick_node.peers.node_recovery import Operators
-from tallystick_node.peers.restore_epochs import check_restoration_signatures, check_replaced
+from tallystick_node.peers.restore_epochs import check_replaced, check_restoration_signatures
 from tallystick_node.reading.audit_log import TRAIL_FILE, AuditLog
 from tallystick_node.reading.history_pages import HistoryReads
 from tallystick_node.reading.membership_proofs import MembershipProofs

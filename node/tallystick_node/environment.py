@@ -60,7 +60,7 @@ class Worker:
                 the worker is idle. Set it only on the event loop.
         """
         if is_small and self._put_count == self._done_count:
-            self._do_now(work, what)
+            self._run_fast_path(work, what)
             return
         self._put_count += 1
         self._queue.put((work, what))
@@ -79,7 +79,7 @@ class Worker:
         self._queue.put(None)
         await asyncio.to_thread(self._thread.join)
 
-    def _do_now(self, work: Callable[..., object], what: tuple[Any, ...]) -> None:
+    def _run_fast_path(self, work: Callable[..., object], what: tuple[Any, ...]) -> None:
         self._is_on_loop = True
         try:
             work(*what)

@@ -7,15 +7,15 @@ import pytest
 from tests.client.conftest import Market
 
 from tallystick import Draft, Environment, InvalidArgument, Signer, SigningKey, limits
-from tallystick.building.draft import unsigned_alone
+from tallystick.building.draft import unsigned_fast_path
 from tallystick.building.envelopes import EarlySigning
-from tallystick.building.transfer_fast_path import plain_transfer
+from tallystick.building.transfer_fast_path import fast_path_transfer
 from tallystick.errors import InsufficientFunds
 from tallystick_ledger import native
 from tallystick_ledger.encoding.envelope import seal
 
 SIGNER, LEDGER = Signer(SigningKey(bytes(32)), b"p" * 16), b"l" * 32
-RECORD = plain_transfer(b"a" * 16, b"b" * 16, 1, 0, False)
+RECORD = fast_path_transfer(b"a" * 16, b"b" * 16, 1, 0, False)
 SOME = limits.SIGNED_EARLY_AT_ONCE
 
 
@@ -25,7 +25,9 @@ def _as_with_several_processors(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_they_have_the_same_bytes() -> None:
-    made = [unsigned_alone(RECORD, LEDGER, SIGNER, 60, Environment()) for _ in range(2 * SOME + 1)]
+    made = [
+        unsigned_fast_path(RECORD, LEDGER, SIGNER, 60, Environment()) for _ in range(2 * SOME + 1)
+    ]
     expected = [seal(*each.wanted[:5]) for each in made]
     signing = EarlySigning()
     for each in made:
@@ -41,7 +43,10 @@ def test_a_record_alone_is_what_a_draft_makes_of_it() -> None:
 
     draft = Draft(LEDGER, SIGNER, 1.5, environment())
     draft.add(RECORD)
-    alone, drafted = unsigned_alone(RECORD, LEDGER, SIGNER, 1.5, environment()), draft.unsigned()
+    alone, drafted = (
+        unsigned_fast_path(RECORD, LEDGER, SIGNER, 1.5, environment()),
+        draft.unsigned(),
+    )
     for name in alone.__slots__:
         assert getattr(alone, name) == getattr(drafted, name), name
 

@@ -58,7 +58,7 @@ def cluster(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[FakeClus
 def test_operators_change_the_rules_together(run: Run, cluster: FakeCluster) -> None:
     assert "all nodes know version 2" in run("rules", "show").out
     alone = run("rules", "upgrade")
-    assert (alone.exit_code, "Name a file" in alone.err) == (2, True)
+    assert (alone.exit_code, "Pass a file" in alone.err) == (2, True)
     first = run("rules", "upgrade", FILE)
     assert f"1 of 2 operators has approved version 2 of the rules. Send {FILE}" in first.out
     assert run("rules", "upgrade", FILE).out == first.out
@@ -84,12 +84,15 @@ def test_a_ledger_changes_over_to_the_newest_rules(run: Run, cluster: FakeCluste
     assert f"`tallystick rules upgrade {FILE}`" in first.out
     cluster.nodes[1].newest_rules = 2  # as reported by a node that only knows a draft
     early = run("rules", "upgrade", FILE, "-k", "second")
-    assert (early.exit_code, "not know version 3" in early.err) == (1, True)
+    assert (early.exit_code, "not support rules version 3" in early.err) == (1, True)
     cluster.nodes[1].newest_rules = 3
     done = run("rules", "upgrade", FILE, "-k", "second")
     assert done.out == "The ledger follows version 3 of the rules, on all 3 nodes.\n"
     assert "knows no newer one" in run("rules", "upgrade", FILE).out
-    with Client.from_profile() as client, pytest.raises(InvalidArgument, match="know version 4"):
+    with (
+        Client.from_profile() as client,
+        pytest.raises(InvalidArgument, match="support rules version 4"),
+    ):
         client.rules.approve(4)
 
 
@@ -110,7 +113,7 @@ def test_a_revoked_key_approves_only_beside_operators_in_office(
             client.rules.approve(3, signer=SigningKey(OPERATORS[name] * 32))
             for name in ("second", "third")
         )
-        with pytest.raises(InvalidArgument, match="not revoked"):
+        with pytest.raises(InvalidArgument, match="unrevoked keys"):
             client.rules.upgrade(3, [second, third])
         assert client.rules().version == 2
         file = read_key_file(tmp_path / "keys" / "dora.key")
@@ -167,12 +170,12 @@ def test_a_node_that_is_away_or_old_is_named(
     profile.write_text(there.replace(away, '"127.0.0.1:9"'))
     run("rules", "upgrade", FILE)
     stopped = run("rules", "upgrade", FILE, "-k", "second")
-    assert (stopped.exit_code, "127.0.0.1:9 does not say" in stopped.err) == (5, True)
-    assert "not all nodes answer: 127.0.0.1:9" in run("rules", "show").out
+    assert (stopped.exit_code, "127.0.0.1:9 could not be checked" in stopped.err) == (5, True)
+    assert "these nodes are unreachable: 127.0.0.1:9" in run("rules", "show").out
     profile.write_text(there)
     monkeypatch.setattr(fake_node, "upgrade_in", lambda *_: 0)  # as version 0.1.0 commits it
     old = run("rules", "upgrade", FILE, "-k", "second")
-    assert (old.exit_code, "leading node does not know version 2" in old.err) == (1, True)
+    assert (old.exit_code, "leader does not support rules version 2" in old.err) == (1, True)
 
 
 @pytest.mark.thorough
@@ -185,10 +188,10 @@ def test_a_lost_node_is_named_by_as_many_as_change_the_rules(
     assert "1 of 2 operators has" in alive.out
     assert f"`tallystick rules upgrade {FILE} --lost 3`" in alive.out
     alive = run("rules", "upgrade", FILE, "--lost", "3")
-    assert (alive.exit_code, "answers, so it is not lost" in alive.err) == (2, True)
+    assert (alive.exit_code, "is responding, so it is not lost" in alive.err) == (2, True)
     profile.write_text(profile.read_text().replace(cluster.endpoints[2], "127.0.0.1:9"))
     waits = run("rules", "upgrade", FILE, "-k", "second")
-    assert (waits.exit_code, "say so with --lost" in waits.err) == (5, True)
+    assert (waits.exit_code, "declare that with --lost" in waits.err) == (5, True)
     other = run("rules", "upgrade", FILE, "-k", "third", "--lost", "2")
     assert "1 of 2 operators has" in other.out
     assert run("rules", "upgrade", FILE, "--lost", "2", "--lost", "3").exit_code == 2
@@ -199,12 +202,12 @@ def test_a_lost_node_is_named_by_as_many_as_change_the_rules(
 @pytest.mark.parametrize(
     ("old", "new", "told"),
     [
-        ("ledger ", "leger ", "is no approval"),
+        ("ledger ", "leger ", "is not a valid approval"),
         ("rules 2", "rules 3", "approves version 3 of the rules; the next one is 2"),
-        ("signature ", "signature 00", "is no approval"),
+        ("signature ", "signature 00", "is not a valid approval"),
         ("ledger {ledger}", "ledger " + "ab" * 32, "is for another ledger"),
-        ("operator {key}", "operator " + "ab" * 32, "is not by an operator in the genesis"),
-        ("operator {key}", "operator {second}", "has a wrong signature"),
+        ("operator {key}", "operator " + "ab" * 32, "is not signed by an operator in the genesis"),
+        ("operator {key}", "operator {second}", "has an invalid signature"),
     ],
 )
 def test_a_wrong_approval_is_named(
@@ -236,10 +239,10 @@ def test_what_waits_is_listed_and_signed(run: Run, cluster: FakeCluster, tmp_pat
     number = str(order["number"])
     assert "Not in force yet" in run("proposal", "sign", number).out  # the same operator again
     signed = run("proposal", "sign", number, "-k", "second")
-    assert signed.out == f"Order {number} is done: {order['what']}.\n"
+    assert signed.out == f"Proposal {number} is done: {order['what']}.\n"
     assert auditor in cluster.ledger.state.keys
     gone = run("proposal", "sign", number, "-k", "third")
-    assert (gone.exit_code, f"no open order {number}" in gone.err) == (2, True)
+    assert (gone.exit_code, f"No pending proposal {number}" in gone.err) == (2, True)
     assert run("order", "list", "--json").json == run("proposal", "list", "--json").json
     assert run("proposal", "list", "-k", "auditor").out == "0 orders for more operators to sign.\n"
 
@@ -323,16 +326,18 @@ def test_what_was_listed_is_signed_or_nothing(
     run("key", "add", "auditor", "--scope", "audit")
     second = SigningKey(OPERATORS["second"] * 32)
     with Client(cluster.endpoints, cluster.genesis, tls=None, signer=second) as client:
-        with pytest.raises(errors.InvalidArgument, match="has not listed order"):
+        with pytest.raises(errors.InvalidArgument, match="has not listed proposal"):
             client.orders.sign(1)
         (order,) = client.orders()
         # or a proposer could find two records with the same fingerprint
         assert 4 * len(order.fingerprint) >= 160
         mallory = swapped(range(100))  # all nodes lie, so the client must rely on what it listed
         for named in (order.number, order.name, order):
-            with pytest.raises(errors.ProtocolError, match="not the record that you wanted"):
+            with pytest.raises(
+                errors.ProtocolError, match="does not match the record that you intended"
+            ):
                 client.orders.sign(named)
-        with pytest.raises(errors.InvalidArgument, match="is no order"):
+        with pytest.raises(errors.InvalidArgument, match="Invalid proposal"):
             client.orders.sign("7-3f")
         swapped(range(0))
         assert client.orders.sign(order.name).ok
@@ -372,6 +377,6 @@ def test_a_script_needs_two_nodes_or_the_fingerprint(
         text = text.replace(away, "127.0.0.1:9")
     profile.write_text(text)
     alone = run("proposal", "sign", number, "-k", "second")
-    assert (alone.exit_code, f"name it with its fingerprint: {name}" in alone.err) == (2, True)
+    assert (alone.exit_code, f"pass it with its fingerprint: {name}" in alone.err) == (2, True)
     assert cluster.ledger.state.orders
     assert run("proposal", "sign", name, "-k", "second").exit_code == 0

@@ -4,7 +4,7 @@ from itertools import product
 
 import pytest
 
-from tallystick.building.transfer_fast_path import plain_transfer
+from tallystick.building.transfer_fast_path import fast_path_transfer
 from tallystick_ledger.errors import FieldError, LedgerError
 from tallystick_ledger.records import Transfer
 
@@ -16,7 +16,7 @@ def test_it_agrees_with_the_record_at_all_edges() -> None:
     numbers = (-1, 0, 1, 2**64, 2**128 - 1, 2**128, 1.0, True)
     taken = 0
     for arguments in product(accounts, accounts, numbers, numbers, (False, True)):
-        plain = plain_transfer(*arguments)
+        plain = fast_path_transfer(*arguments)
         try:
             expected = Transfer(*arguments).encode(NONCE)
         except LedgerError:
@@ -29,4 +29,4 @@ def test_it_agrees_with_the_record_at_all_edges() -> None:
 @pytest.mark.parametrize("nonce", [bytes(16), NONCE[1:], NONCE + b"x"])
 def test_it_refuses_a_bad_nonce(nonce: bytes) -> None:
     with pytest.raises(FieldError, match="nonce"):
-        plain_transfer(ONE, OTHER, 1, 0, False).encode(nonce)
+        fast_path_transfer(ONE, OTHER, 1, 0, False).encode(nonce)

@@ -248,7 +248,7 @@ def test_the_command_audits_both_and_fails_for_faults(run):
     assert (ran.exit_code, ran.out.count("as nodes have signed it")) == (0, 2), ran.err
     assert "arrived\t3\t33.00 USD\t32.70 USD\t20.01 EUR\n" in ran.out
     assert "arrived\t1\t11.00 EUR\t11.00 EUR\t10.00 USD\n" in ran.out
-    assert "the payee gave back 5.00 EUR; the agent owes 5.00 USD" in ran.out
+    assert "the payee refunded 5.00 EUR; the relayer owes 5.00 USD" in ran.out
     assert ran.out.endswith("Found no fault.\n")
     ran = run("audit", "b/node-1", "a-end.log", "--genesis", "a.bin")
     assert (ran.exit_code, ran.out.endswith("Found 9 faults.\n")) == (1, True), ran

@@ -42,7 +42,7 @@ async def test_a_group_is_verified_on_the_loop_only_if_known_and_nobody_waits(
 async def is_ordered_at_once(rig: Rig, message: bytes, connection: str) -> bool:
     """Submits as a direct connection does, and returns whether the fast path was taken."""
     before = len(rig.log.blocks)
-    taken = rig.pipeline.take(message, connection, at_once=True)
+    taken = rig.pipeline.take(message, connection, fast_path=True)
     is_ordered = len(rig.log.blocks) > before
     await rig.proposed(before + 1)
     rig.commit(before + 1)
@@ -66,7 +66,7 @@ async def test_only_a_small_message_that_is_known_and_alone_is_ordered_at_once(r
 async def test_messages_that_are_refused_are_not_all_alone(rig: Rig) -> None:
     rig.pipeline.connections.praise("c1")
     rig.storage_full = True
-    taken = [rig.pipeline.take(rig.envelope(), "c1", at_once=True) for _ in range(3)]
+    taken = [rig.pipeline.take(rig.envelope(), "c1", fast_path=True) for _ in range(3)]
     assert rig.verifier.batches == [1]
     answers = await asyncio.gather(*(each.reply for each in taken))
     assert [codes(each) for each in answers] == [[Code.OVERLOADED]] * 3
@@ -86,9 +86,9 @@ async def test_no_message_overtakes_one_that_is_being_verified(
 
     monkeypatch.setattr(rig.verifier, "_verify", verify_slowly)
     large = b"".join(rig.envelope() for _ in range(FAST_PATH_VERIFY_BYTES // 384 + 1))
-    first = rig.pipeline.take(large, "c1", at_once=True)
+    first = rig.pipeline.take(large, "c1", fast_path=True)
     assert await asyncio.to_thread(began.wait, 10)
-    rig.pipeline.take(rig.envelope(), "c1", at_once=True)
+    rig.pipeline.take(rig.envelope(), "c1", fast_path=True)
     may_end.set()
     await rig.proposed(1)
     rig.commit(1)

@@ -16,8 +16,18 @@ MAX_FUNCTION_LINES: Final = 70
 # How far something may shrink below its RATCHET entry before the entry must be lowered.
 RATCHET_SLACK_LINES: Final = 20
 
+_OPTIONS: Final = "its signature declares the command's options, with their help texts"
+
 # (path, function or "" for the whole file): (lines, reason).
-RATCHET: Final[dict[tuple[str, str], tuple[int, str]]] = {}
+RATCHET: Final[dict[tuple[str, str], tuple[int, str]]] = {
+    ("client/tallystick/cli/commands/card.py", "publish"): (85, _OPTIONS),
+    ("client/tallystick/cli/commands/grant.py", "make"): (85, _OPTIONS),
+    ("client/tallystick/cli/commands/history.py", "history"): (80, _OPTIONS),
+    ("client/tallystick/cli/commands/hold.py", "reserve"): (81, _OPTIONS),
+    ("client/tallystick/cli/commands/payments.py", "transfer"): (71, _OPTIONS),
+    ("cluster/tallystick_admin/commands/restore.py", "restore"): (78, _OPTIONS),
+    ("cluster/tallystick_cluster/commands/dev.py", "dev"): (75, _OPTIONS),
+}
 
 
 def file_length(source: Source) -> Iterator[Finding]:

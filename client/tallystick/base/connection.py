@@ -11,7 +11,7 @@ from google.protobuf.message import Message
 
 from tallystick import limits
 from tallystick.base.refusal_details import explain
-from tallystick.building.draft import Draft, Encodable, unsigned_alone
+from tallystick.building.draft import Draft, Encodable, unsigned_fast_path
 from tallystick.building.envelopes import Stored
 from tallystick.environment import Environment
 from tallystick.errors import ConfigurationError, InvalidArgument, TooLate
@@ -264,7 +264,9 @@ class Connection:
         if self.has_other_drafts:
             return (await self.make(lambda draft: draft.add(record), signer, deadline_s))[1]
         who = self.signers.get(signer)
-        unsigned = unsigned_alone(record, self.ledger_id, who, self.valid_for_s, self.ledger_time)
+        unsigned = unsigned_fast_path(
+            record, self.ledger_id, who, self.valid_for_s, self.ledger_time
+        )
         if deadline_s is None:
             # Wait until the envelope expires. It is new, so its whole lifetime is left.
             time, deadline_s = _NO_DEADLINE, self.valid_for_s + limits.DECISION_MARGIN_S

@@ -187,7 +187,7 @@ class Draft:
         )
 
 
-def unsigned_alone(
+def unsigned_fast_path(
     record: Encodable, ledger_id: LedgerId, signer: Signer, valid_for_s: float, time: Environment
 ) -> Unsigned:
     """Builds an unsigned single-record envelope, as a fast path that skips `Draft`."""

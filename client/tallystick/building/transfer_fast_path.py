@@ -30,7 +30,7 @@ class FastPathTransfer(bytes):
         return self + nonce
 
 
-def plain_transfer(
+def fast_path_transfer(
     debit: object, credit: object, amount: object, reference: object, unique: object
 ) -> FastPathTransfer | None:
     """Encodes a transfer on the fast path, or returns None if it does not qualify."""

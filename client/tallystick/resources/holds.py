@@ -4,14 +4,12 @@
         await hold.capture(1_250)
         await hold.extend(2_000, expires_in_s=60)
 
-A hold closes on a final capture, on release, or at expiry. Captures are cumulative, so repeating
-one never charges twice. The ledger prunes a hold an hour after it closes.
+A hold closes on a final capture, on release, or at expiry, and is pruned an hour later. Captures
+are cumulative, so repeating one never charges twice.
 
-If a response's cost is only known as it streams, report it with `observe` (see `Sizing`), or with
-`observe_usage` for a hold with a rate card.
+Report a stream's cost with `observe` (see `Sizing`), or with `observe_usage` under a rate card.
 
-The payer (an OWNER or SPEND key) creates and extends holds. The payee (OWNER or METER) captures and
-releases them.
+The payer (OWNER or SPEND) reserves and extends; the payee (OWNER or METER) captures and releases.
 
 | who runs the block | signer | payee | what it does |
 |---|---|---|---|
@@ -323,9 +321,8 @@ class Holds(Resource):
             InvalidArgument: Neither an amount nor an expiry was given.
             HoldNotFound: The hold is not the signer's, or was closed some time ago.
             HoldExpired: The hold has expired.
-            HoldRefused: The hold is closed, or the signer is the payee. Or the new expiry is
-                earlier than the old one, too soon, or too long after the hold began
-                (EXPIRY_INVALID).
+            HoldRefused: The hold is closed, or the signer is the payee. Or the new expiry is before
+                the old one, too soon, or too long after the hold began (EXPIRY_INVALID).
             AccountRefused: One of the accounts is frozen or closed.
             InsufficientFunds: The balance is too low, even including held funds.
             FundsHeld: The balance is sufficient, but part of it is on hold.

@@ -18,7 +18,7 @@ from collections.abc import Sequence
 
 from tallystick.building.draft import Draft, build, require_amount
 from tallystick.building.references import reference_number, resolve_idempotency_key
-from tallystick.building.transfer_fast_path import plain_transfer
+from tallystick.building.transfer_fast_path import fast_path_transfer
 from tallystick.errors import InvalidArgument
 from tallystick.keys.keyfile import Signer
 from tallystick.off_ledger.exchange_quotes import ExchangeQuote
@@ -91,7 +91,9 @@ class Payments(Resource):
             ReferenceUsed: The idempotency key was already used.
         """
         reference, unique = resolve_idempotency_key(idempotency_key, reference, unique)
-        record = plain_transfer(debit_account, credit_account, amount, reference, unique) or build(
+        record = fast_path_transfer(
+            debit_account, credit_account, amount, reference, unique
+        ) or build(
             Transfer,
             self._ids.account(debit_account),
             self._ids.account(credit_account),

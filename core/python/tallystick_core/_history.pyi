@@ -4,8 +4,8 @@ A *posting* (account, sequence number, tag) says that a record involves an accou
 collects postings as it applies blocks. `KernelHistory.take` returns them as a *chunk* covering a
 few hundred thousand records. `pack` turns a chunk into a *run*: *pages* of about 32 KiB, sorted by
 account and then sequence number. `HistoryMerge` merges adjacent runs. Runs depend only on the log
-and `chunk_records`. See `core/src/kernel/rules/affected_accounts.rs` for which records appear in which
-history, and `core/src/history/page.rs` for the page format.
+and `chunk_records`. See `core/src/kernel/rules/affected_accounts.rs` for which records appear in
+which history, and `core/src/history/page.rs` for the page format.
 
 A tag is one byte. Bits 0 to 5 encode the record kind (`history_tag_of_kind`; 0 if only an expiry
 sweep affected the account), bit 6 means that the record was rejected, and bit 7 that a hold expired

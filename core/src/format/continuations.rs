@@ -76,8 +76,8 @@ pub fn check_record_structure(envelope: EnvelopeView<'_>) -> Result<(), Refusal>
 
 /// An iterator over an envelope's head records, each with its CONT records.
 ///
-/// If the envelope fails [`check_record_structure`], iteration never panics. It stops at the first head
-/// whose CONTs extend past the envelope.
+/// If the envelope fails [`check_record_structure`], iteration never panics. It stops at the first
+/// head whose CONTs extend past the envelope.
 #[derive(Debug, Clone)]
 pub struct Heads<'a> {
     envelope: EnvelopeView<'a>,

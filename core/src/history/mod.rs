@@ -1,7 +1,7 @@
 //! The history index, which finds the records that involve an account.
 //!
 //! A *posting* (account, sequence number, tag) says that a record involves an account. The kernel
-//! collects postings as it applies blocks (`kernel/state/history_collector.rs`), in *chunks* of a few hundred
+//! collects postings as it applies blocks (`history_collector.rs`), in *chunks* of a few hundred
 //! thousand records. Each chunk is packed into a *run* of pages, sorted by account and then by
 //! sequence number. Adjacent runs are merged, so that a rarely used account spans few pages even in
 //! a long ledger. Runs depend only on the log and the chunk size.

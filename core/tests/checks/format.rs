@@ -246,7 +246,8 @@ proptest! {
         let _ = Genesis::parse(&bytes);
         let _ = BlockView::parse(&bytes);
         if let Ok(view) = EnvelopeView::frame(&bytes) {
-            let _ = (view.check_shape(), check_record_structure(view), view.check_binding(&[0; 32], 1));
+            let _ = (view.check_shape(), check_record_structure(view));
+            let _ = view.check_binding(&[0; 32], 1);
             prop_assert!(Heads::new(view).count() <= view.record_count() as usize);
         }
     }

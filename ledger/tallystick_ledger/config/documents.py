@@ -27,7 +27,7 @@ _JSON_REASONS: Final = {
     "Expecting ':' delimiter": "expected a colon",
     "Expecting ',' delimiter": "missing comma, or invalid value",
     "Unterminated string starting at": "missing closing quote for this string",
-    "Invalid control character at": "invalid control character in a string; write line breaks as \\n, tabs as \\t",
+    "Invalid control character at": "control character in a string; use \\n and \\t instead",
     "Invalid \\escape": _NO_BACKSLASH,
     "Extra data": "unexpected data after the JSON value; the file must contain exactly one",
 }

@@ -163,7 +163,10 @@ class SignedRecovery:
     def text(self) -> str:
         """The contents of the recovery file that operators exchange."""
         lines = [
-            f"# Node {self.recovery.raft_id} of a ledger will be recovered, starting from an empty directory.",
+            (
+                f"# Node {self.recovery.raft_id} of a ledger will be recovered, "
+                "starting from an empty directory."
+            ),
             "# An operator signs this with `tallystick node approve FILE`. Nothing here is secret.",
             f"recovery {self.recovery.encode().hex()}",
             *(f"operator {key.hex()} signature {s.hex()}" for key, s in self.signatures.items()),

@@ -35,7 +35,7 @@ from tallystick_ledger.signing.read_token import METADATA_KEY, ReadToken, signed
 from tallystick_ledger.state_rows import Table
 from tallystick_node.clients.access import RULES, Reader, Token, reader_of
 from tallystick_node.clients.audited_calls import AuditedCalls
-from tallystick_node.errors import DeniedError, UnauthenticatedError, AuditLogError
+from tallystick_node.errors import AuditLogError, DeniedError, UnauthenticatedError
 from tallystick_node.limits import MAX_READ_REQUEST_BYTES
 from tallystick_node.writing.verify import signature_holds
 

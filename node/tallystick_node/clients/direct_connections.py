@@ -190,7 +190,7 @@ class _Client:
             if self._pipeline.is_barred(self._name):
                 self.end()
                 return
-            taken = self._pipeline.take(self._waiting.popleft(), self._name, at_once=True)
+            taken = self._pipeline.take(self._waiting.popleft(), self._name, fast_path=True)
             self._unanswered.append(taken)
             if isinstance(taken, Submission):
                 taken.on_executed = self._send_early

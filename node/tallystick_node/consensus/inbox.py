@@ -139,7 +139,7 @@ class Inbox:
 
     # -- processing -------------------------------------------------------------------------------
 
-    def usual(
+    def fast_path_frame(
         self, leader: int, term: int, data: bytes, latest_ns: int, passes: Passes
     ) -> FrameInfo | None:
         """Fast path: validates a single-block append inline and returns its frame.

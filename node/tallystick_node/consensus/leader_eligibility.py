@@ -409,8 +409,8 @@ class LeaderEligibility:
             self._complain(AlarmKind.WRONG_CLOCK, _clock_is_off(off_ns))
         if is_slow:
             detail = (
-                f"a log fsync takes {own.sync_ns // 1_000_000} ms on this node, much longer than on "
-                "its peers: this node avoids leadership"
+                f"a log fsync takes {own.sync_ns // 1000000} ms on this node, much "
+                "longer than on its peers: this node avoids leadership"
             )
             self._complain(AlarmKind.SLOW_DISK, detail)
         is_leader = self._candidate.role is Role.LEADER

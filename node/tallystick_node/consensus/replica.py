@@ -65,6 +65,7 @@ from tallystick_node.errors import (
 from tallystick_node.fatal_errors import ExitCode, fatal, fatal_if_died
 from tallystick_node.launch import processor_count
 from tallystick_node.limits import (
+    FAST_PATH_VERIFY_BYTES,
     HEARTBEATS_TO_HAND_OVER,
     MAX_EMPTY_APPEND_BYTES,
     MAX_SIZE_PER_MESSAGE,
@@ -73,7 +74,6 @@ from tallystick_node.limits import (
     RELUCTANT_S,
     STALLED_LEADER_S,
     TRANSFER_TIMEOUT_S,
-    FAST_PATH_VERIFY_BYTES,
 )
 from tallystick_node.metrics import NodeMetrics
 from tallystick_node.peers.connections import Connections

@@ -266,7 +266,7 @@ class Consensus:
         if peer != self._shown.leader_id or self._doubt is not None:
             return False
         latest_ns = now_ns + self._patience.max_clock_ahead_ns
-        parsed = self._inbox.usual(peer, self._shown.term, frame, latest_ns, passes)
+        parsed = self._inbox.fast_path_frame(peer, self._shown.term, frame, latest_ns, passes)
         if parsed is not None:
             self._step(peer, parsed)
         return parsed is not None

@@ -261,7 +261,9 @@ async def dial(
 
 
 async def _introduce(connection: socket.socket, proof: bytes) -> None:
-    """Sends the pre-TLS proof, and raises DirectConnectionRejectedError unless the peer accepts it."""
+    """Sends the pre-TLS proof, and raises DirectConnectionRejectedError unless the peer accepts
+    it.
+    """
     loop = asyncio.get_running_loop()
     try:
         async with asyncio.timeout(LINK_ANSWER_S):

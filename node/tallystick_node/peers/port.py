@@ -27,8 +27,8 @@ from tallystick_node.errors import AddressTakenError
 from tallystick_node.fair_queue import Room
 from tallystick_node.limits import (
     MAX_PEER_DIALS,
-    MAX_UNPROVEN_PEER_CONNECTIONS,
     MAX_SILENT_PEERS,
+    MAX_UNPROVEN_PEER_CONNECTIONS,
     PEER_HANDSHAKE_TIMEOUT_MS,
 )
 from tallystick_node.listener import Listener

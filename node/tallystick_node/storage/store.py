@@ -37,7 +37,7 @@ from tallystick_node.storage.database import Database
 from tallystick_node.storage.derived import APPLIED_KEY, DerivedRows
 from tallystick_node.storage.disk_space import DiskSpace, make_room_to_open
 from tallystick_node.storage.history import HistoryRows
-from tallystick_node.storage.indexes import must_rebuild, clear_rebuild_marker
+from tallystick_node.storage.indexes import clear_rebuild_marker, must_rebuild
 from tallystick_node.storage.log import STATE_KEY, LogRows, check_log
 from tallystick_node.storage.rows import (
     HardState,

@@ -50,13 +50,13 @@ from tallystick_node.limits import (
     BULK_BLOCK_BYTES,
     BULK_ENTRIES_IN_FLIGHT,
     CORRECTION_BYTES,
+    FAST_PATH_VERIFY_BYTES,
     MAX_BLOCK_BODY_BYTES,
     MAX_SIGNER_BYTES,
     MAX_VERIFY_BATCH_BYTES,
-    SMALL_VERIFY_BYTES,
     NEW_CONNECTION_BATCH_BYTES,
+    SMALL_VERIFY_BYTES,
     UNVERIFIED_BYTES,
-    FAST_PATH_VERIFY_BYTES,
 )
 from tallystick_node.metrics import WritePathMetrics
 from tallystick_node.writing.group_commit import GroupCommit
@@ -170,14 +170,14 @@ class Pipeline:
             raise
 
     def take(
-        self, message: bytes, connection: str, *, at_once: bool = False
+        self, message: bytes, connection: str, *, fast_path: bool = False
     ) -> Submission | SubmitResponse:
         """Queues a message and returns its submission, or an immediate rejection.
 
         Args:
             message: Concatenated envelopes, from 1 byte to 1 MiB.
             connection: The name of the client's connection, or empty for the node's own messages.
-            at_once: Allows the fast path, which may propose a small message before returning.
+            fast_path: Allows the fast path, which may propose a small message before returning.
         """
         if not self._leading:
             return refuse_whole(message, Code.NOT_LEADER, leader=self.leader_hint())
@@ -193,7 +193,7 @@ class Pipeline:
         # Otherwise a client could fill the queues by sending and cancelling.
         future.add_done_callback(lambda _: self.connections.release(connection, size))
         submission = Submission(message, connection, future, self._loop.time())
-        if at_once and size <= SMALL_VERIFY_BYTES and self._can_use_fast_path(connection):
+        if fast_path and size <= SMALL_VERIFY_BYTES and self._can_use_fast_path(connection):
             self._order_fast_path(submission)
             return submission
         self._waiting.push(connection, submission, size)

@@ -58,7 +58,8 @@ class Verifier:
             threads: Maximum threads per batch inside the core.
             entropy: Returns unpredictable bytes. An attacker who could predict the batch
                 coefficients could make invalid signatures cancel out.
-            fast_path_threads: Threads for a batch that `check_fast_path` verifies on the event loop.
+            fast_path_threads: Threads for a batch that `check_fast_path` verifies on the event
+                loop.
         """
         self._kernel = kernel
         self._threads = threads

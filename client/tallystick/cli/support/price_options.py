@@ -235,8 +235,10 @@ def read_answer(path: Path, options: ResponseOptions | None = None) -> Reading:
 
 _BY_HAND: Final = "Pass the counts manually: --usage input=1200,output=80."
 _ADVICE: Final = {
-    UsageReason.UNREAD: "If the field is free, add `--free {field}`. Otherwise pass the counts manually: "
-    "--usage input=1200,output=80.",
+    UsageReason.UNREAD: (
+        "If the field is free, add `--free {field}`. Otherwise pass the counts "
+        "manually: --usage input=1200,output=80."
+    ),
     UsageReason.OTHER_MODEL: "Price each model's tokens separately with --usage and --model.",
     UsageReason.NULL_DETAILS: "If null means zero here, add --null-details-are-none.",
 }

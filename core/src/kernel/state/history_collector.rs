@@ -1,8 +1,8 @@
 //! Collects history postings while blocks are applied.
 //!
 //! Every account change goes through `State::account_mut` or `State::insert_account`, which add the
-//! posting, so new rules need no extra code. `rules/affected_accounts.rs` covers records that change no
-//! account. When collection is off, it costs one branch. See `crate::history`.
+//! posting, so new rules need no extra code. `rules/affected_accounts.rs` covers records that
+//! change no account. When collection is off, it costs one branch. See `crate::history`.
 
 use crate::history::{posting, search_postings, tag, Chunk, Search, MAX_CHUNK_RECORDS};
 use crate::kernel::rows::Slot;
