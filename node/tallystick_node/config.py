@@ -81,7 +81,7 @@ def _check_metrics_address(address: str | None) -> str | None:
     if address.isdecimal():  # a bare port, on 127.0.0.1
         _check_plain_address(f":{address}")
         return address
-    return _check_address(address)
+    return _check_plain_address(address)
 
 
 _Address = Annotated[str, AfterValidator(_check_address)]

@@ -81,6 +81,13 @@ async def test_a_page_has_every_read_that_was_noted_before(trail: AuditLog) -> N
         assert len((await trail.page(Wanted())).reads) == at_ns + 1
 
 
+@pytest.mark.parametrize("oldest_first", [False, True])
+async def test_the_largest_page_token_does_not_stop_the_node(trail, oldest_first):
+    trail.note(read(1))
+    page = await trail.page(Wanted(behind=2**64 - 1, oldest_first=oldest_first))
+    assert len(page.reads) == (0 if oldest_first else 1)
+
+
 async def test_what_is_queued_is_written_at_the_end(tmp_path: Path) -> None:
     trail = AuditLog(tmp_path / "reads.sqlite", Disk())
     for at_ns in range(50):
@@ -93,7 +100,7 @@ async def test_nothing_is_noted_without_room(tmp_path: Path) -> None:
     disk = Disk()
     trail = AuditLog(tmp_path / "reads.sqlite", disk)
     disk.has_room = False
-    with pytest.raises(AuditLogError, match="its disk is full; ask another node"):
+    with pytest.raises(AuditLogError, match="its disk is full; try another node"):
         trail.note(read(1))
     disk.has_room = True
     trail.note(read(2))

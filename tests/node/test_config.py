@@ -139,7 +139,7 @@ def test_a_bad_setting_is_named(tmp_path: Path, text: str, named: str) -> None:
 @pytest.mark.parametrize(
     ("name", "value", "told"),
     [
-        ("REFLECTON", "false", "TALLYSTICK_REFLECTON is not a setting; did you mean .*REFLECTION"),
+        ("REFLECTON", "false", "unknown environment variable TALLYSTICK_REFLECTON; did you mean .*REFLECTION"),
         ("LOG_LEVEL", "warning", "did you mean TALLYSTICK_LOG__LEVEL"),
         ("ENDPOINT", "a:1", "did you mean TALLYSTICK_ENDPOINTS"),
         ("RAFT__TICK_MS", "often", "^TALLYSTICK_RAFT__TICK_MS must be a whole number, not 'often'"),
@@ -189,6 +189,11 @@ def test_a_file_is_read_as_people_save_it(tmp_path: Path) -> None:
 def test_where_metrics_are_served(tmp_path: Path, said: str, meant: str | None) -> None:
     text = f"listen_metrics = {said}\n{MINIMAL}"
     assert NodeConfig.load(write(tmp_path, text)).listen_metrics == meant
+
+
+def test_a_grpc_address_is_rejected_for_metrics(tmp_path):
+    with pytest.raises(ConfigError, match=r"listen_metrics.*HOST:PORT"):
+        NodeConfig.load(write(tmp_path, f'listen_metrics = "unix:metrics"\n{MINIMAL}'))
 
 
 def test_a_file_that_is_no_text_is_named(tmp_path: Path) -> None:
@@ -281,7 +286,7 @@ def test_where_few_files_may_be_open_some_are_left_for_clients(
 
 def test_a_node_that_may_open_too_few_files_says_so(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(resource, "getrlimit", lambda _: (64, 64))
-    with pytest.raises(StartRefusedError, match=r"may open 64 files.*ulimit -Hn"):
+    with pytest.raises(StartRefusedError, match=r"open file limit is 64.*ulimit -Hn"):
         client_connections()
 
 
@@ -322,7 +327,7 @@ def test_metrics_are_served_where_the_setting_says(
 
 @pytest.mark.parametrize(
     ("number", "said"),
-    [(errno.EADDRINUSE, "it is taken"), (errno.EMFILE, "Too many open files")],
+    [(errno.EADDRINUSE, "the address is in use"), (errno.EMFILE, "Too many open files")],
 )
 def test_a_port_that_cannot_be_opened_is_explained(
     monkeypatch: pytest.MonkeyPatch, number: int, said: str

@@ -126,17 +126,17 @@ def _signed(world: World, key: SigningKey, request: bytes, expiry: int) -> bytes
 @pytest.mark.parametrize(
     ("spoil", "complaint"),
     [
-        (_of_other_method, "over this method"),
-        (_of_other_request, "over this method, these request bytes"),
+        (_of_other_method, "its key, this method"),
+        (_of_other_request, "this method, these request bytes"),
         (_of_other_ledger, "and this ledger"),
-        (_expired, "it expired .* ms ago by this node's clock"),
+        (_expired, "the token expired .* ms ago by this node's clock"),
         (_far_future, "more than 60 s ahead"),
         (_for_ever, "more than 60 s ahead"),
-        (_wrong_key, "not one of its key"),
-        (_short, "111 bytes, not 112"),
-        (_long, "113 bytes, not 112"),
-        (_empty, "0 bytes, not 112"),
-        (_other_version, "no read token of format version 1"),
+        (_wrong_key, "does not match its key"),
+        (_short, "111 bytes, expected 112"),
+        (_long, "113 bytes, expected 112"),
+        (_empty, "0 bytes, expected 112"),
+        (_other_version, "not of format version 1"),
         (_reserved, "reserved"),
         (_later_expiry, "signature"),
         (_flipped, "signature"),
@@ -148,6 +148,7 @@ async def test_a_hostile_token(world: World, spoil: Spoil, complaint: str) -> No
     request = pb.GetAccountsRequest(ids=world.alice.account).SerializeToString()
     with pytest.raises(Refused, match=complaint) as caught:
         await world.call(METHOD, request, spoil(world, request))
+    assert "token is not good" in str(caught.value)  # released SDKs look for these words
     assert caught.value.code is UNAUTHENTICATED
     assert await world.accounts(world.alice.owner.key, world.alice.account) != [b""]
 

@@ -147,7 +147,7 @@ class AuditLogFile:
             below = wanted.behind
         order = "ASC" if wanted.oldest_first else "DESC"
         values = {
-            "above": above,
+            "above": min(above, _MAX_INTEGER),
             "below": min(below, _MAX_INTEGER),
             "since_ns": min(wanted.since_ns, _MAX_INTEGER),
             "until_ns": min(wanted.until_ns or _MAX_INTEGER, _MAX_INTEGER),
