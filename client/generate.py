@@ -28,13 +28,11 @@ from tallystick.base.method_groups import Group, grouped
 
 
 def main() -> None:
-    """Writes the generated files."""
     for path, text in files().items():
         path.write_text(text, encoding="utf-8")
 
 
 def files() -> dict[Path, str]:
-    """Returns the contents of each generated file, by path."""
     return {
         _SDK / "__init__.pyi": _stub(),
         _SDK / "blocking_groups.py": _HEAD + "".join(_blocking_groups()),

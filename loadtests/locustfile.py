@@ -93,18 +93,14 @@ def _yield_to_gevent() -> None:
 
 
 class LedgerUser(User):
-    """Base class for Locust users that submit envelopes from a pool."""
-
     abstract = True
     request_name = ""
 
     def pool(self) -> Pool:
-        """Returns the pool from which this user takes its envelopes."""
         raise NotImplementedError
 
     @property
     def load(self) -> Load:
-        """The state shared by all users in this worker."""
         load: Load = self.environment.load
         return load
 
@@ -187,7 +183,6 @@ class Steps(LoadTestShape):
 
 
 def add_options(parser: Any) -> None:  # noqa: ANN401 - locust's own
-    """Adds Tallystick's options to Locust's command line."""
     group = parser.add_argument_group("Tallystick")
     group.add_argument(
         "--singles",
@@ -209,7 +204,6 @@ def add_options(parser: Any) -> None:  # noqa: ANN401 - locust's own
 
 
 def count_bulk_users(environment: Any, **_: object) -> None:  # noqa: ANN401 - locust's own
-    """Sets the number of bulk users from `--bulk-users`."""
     BulkUser.fixed_count = environment.parsed_options.bulk_users
 
 
@@ -237,7 +231,6 @@ def leave(own: TemporaryCluster, **_: object) -> None:
 
 
 def start_load(environment: Any, **_: object) -> None:  # noqa: ANN401 - locust's own
-    """Prepares this worker's envelopes when the test starts."""
     options = environment.parsed_options
     if not options.master:
         environment.load = Load(environment.load_directory)
@@ -245,7 +238,6 @@ def start_load(environment: Any, **_: object) -> None:  # noqa: ANN401 - locust'
 
 
 def stop_load(environment: Any, **_: object) -> None:  # noqa: ANN401 - locust's own
-    """Saves this worker's results when the test stops."""
     if not environment.parsed_options.master:
         environment.load.stop()
 

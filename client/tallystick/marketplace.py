@@ -109,12 +109,8 @@ budgets = { USD = "1000", TOKEN = "50000000" }
 class Plan:
     """The names, units, sellers, buyers and budgets of a marketplace.
 
-    Attributes:
-        names: The names to register, by kind.
-        units: The number of decimals of each unit, by symbol.
-        labs: The principals that sell.
-        business_units: The principals that buy.
-        budgets: The amount that each business unit receives, in minor units, by symbol.
+    `labs` sell and `business_units` buy. By symbol, `units` gives the number of decimals and
+    `budgets` the minor units that each business unit receives.
     """
 
     names: Mapping[NameKind, tuple[str, ...]]
@@ -273,7 +269,6 @@ class Journal:
         return cls(path, steps)
 
     def note(self, step: str, sealed: bytes, made: bytes, *, done: bool) -> None:
-        """Records a step's envelope and status, and saves the journal."""
         self.steps[step] = {"envelope": sealed.hex(), "made": made.hex(), "done": done}
         try:
             write_text(self.path, json.dumps(self.steps, indent=1) + "\n", mode=_PRIVATE)
@@ -285,15 +280,9 @@ class Journal:
 class SetUp:
     """Creates the principals, keys, units and accounts of a marketplace plan.
 
-    Concurrent runs are not supported.
-
-    Attributes:
-        client: A client that signs as an operator.
-        plan: The plan to apply.
-        journal: The steps of earlier runs.
-        keys: The directory of the principals' key files.
-        made: The steps that this run completed.
-        units, accounts, principals: The IDs, by symbol or name.
+    Concurrent runs are not supported. `client` must sign as an operator. `journal` holds the steps
+    of earlier runs, and `made` those that this run completed. `keys` is the directory of the
+    principals' key files.
     """
 
     client: "Client"

@@ -145,7 +145,6 @@ class Profile(BaseSettings):
         return text.encode()
 
     def read_genesis(self) -> Genesis | None:
-        """Reads the genesis file, or returns None if the profile has none."""
         if self.genesis is None:
             return None
         try:

@@ -29,7 +29,6 @@ class Created(Generic[_ID]):
 
     @property
     def hex(self) -> str:
-        """The ID as a hex string."""
         return self.id.hex()
 
 
@@ -40,15 +39,11 @@ OUTCOME: Final = struct.Struct("<HHIQQ8x")
 def split_results(
     outcomes: bytes, results: bytes
 ) -> Iterator[tuple[int, int, tuple[int, int], bytes | None]]:
-    """Splits a Submit response into the outcome and results of each envelope.
+    """Yields each envelope's code, record count, position and results, for `outcome_of`.
 
-    Args:
-        outcomes: 32 bytes per envelope, as defined in ledger.proto.
-        results: 16 bytes per committed record, or empty if all are OK.
-
-    Yields:
-        The arguments of `outcome_of` for each envelope: code, record count, position and results.
-        The results are None if the response is truncated.
+    In a Submit response, `outcomes` has 32 bytes per envelope (see ledger.proto), and `results` has
+    16 per committed record, or none if all are OK. The yielded results are None if the response is
+    truncated.
     """
     offset = 0
     for code, _, record_count, sequence, timestamp_ns in OUTCOME.iter_unpack(outcomes):

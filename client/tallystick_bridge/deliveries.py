@@ -46,12 +46,7 @@ class Done:
 
 @dataclass(slots=True)
 class Found:
-    """The confirmed transfers and the rejection codes found for a set of holds.
-
-    Attributes:
-        done: The transfers that took effect.
-        refused: The code of the latest rejected payment attempt, if any.
-    """
+    """The confirmed transfers of holds, and the code of each one's latest rejected payment."""
 
     done: dict[HoldId, Done] = field(default_factory=dict)
     refused: dict[HoldId, Code] = field(default_factory=dict)

@@ -34,12 +34,8 @@ LOG: Final = logging.getLogger("tallystick.bridge")
 class Ledger:
     """The relayer's client, keys and address book for one ledger.
 
-    Attributes:
-        name: The ledger's name in the settings.
-        client: A client that signs with the key that captures and releases holds.
-        genesis: The ledger's genesis.
-        spender: The signer that pays payees.
-        book: The address book next to the ledger's profile.
+    `name` is from the settings. `client` signs with the key that captures and releases holds, and
+    `spender` pays payees. `book` is the one next to the ledger's profile.
     """
 
     def __init__(self, settings: Settings, name: str) -> None:

@@ -23,8 +23,6 @@ ALARMS: Final = ("paid_not_captured", "expired", "too_many_returns")
 
 
 class Metrics:
-    """The Prometheus registry and metrics for all routes."""
-
     def __init__(self) -> None:
         registry = self.registry = CollectorRegistry()
         self.gauges = {
@@ -52,8 +50,6 @@ class Metrics:
 
 
 class RouteMetrics:
-    """The metrics of one route."""
-
     def __init__(self, metrics: Metrics, route: str) -> None:
         """Initializes the alarm counters to zero, so the first alarm shows as an increase."""
         self._all, self._route = metrics, route
@@ -65,16 +61,13 @@ class RouteMetrics:
         self._all.gauges[name].labels(self._route).set_function(read)
 
     def set(self, **values: float) -> None:
-        """Sets gauges by name."""
         for name, value in values.items():
             self._all.gauges[name].labels(self._route).set(value)
 
     def ended(self, outcome: str) -> None:
-        """Counts a finished payment by its outcome."""
         self._all.payments.labels(self._route, outcome.lower()).inc()
 
     def alarm(self, kind: str) -> None:
-        """Counts an alarm of the given kind."""
         self._all.alarms.labels(self._route, kind).inc()
 
     def arrived(self, after_s: float) -> None:

@@ -42,11 +42,7 @@ _LEDGER_BYTES: Final = 4
 class Returned:
     """A refund that the relayer received from a payee.
 
-    Attributes:
-        sequence: The refund's sequence number on the payee's ledger.
-        at_ns: The refund's timestamp.
-        refund: The REFUND record.
-        before: The total of earlier refunds of the same payment.
+    `sequence` is on the payee's ledger. `before` totals earlier refunds of the same payment.
     """
 
     sequence: int

@@ -43,7 +43,6 @@ class Relayer:
     """
 
     def __init__(self, settings: Settings) -> None:
-        """Creates a relayer without starting it."""
         self.settings = settings
         self.url = self.metrics_url = ""
         self._routes: dict[str, Route] = {}
@@ -78,7 +77,6 @@ class Relayer:
         error: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
-        """Stops all routes and closes all connections."""
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
@@ -139,12 +137,8 @@ async def open_ledgers(stack: AsyncExitStack, settings: Settings) -> dict[str, L
 def run(settings: Settings, *, ready: Callable[[str], None] | None = None) -> None:
     """Runs a relayer until SIGINT or SIGTERM.
 
-    Blocks, and must be called from the main thread.
-
-    Args:
-        settings: The relayer's settings.
-        ready: Called with the URL once all routes have started, which waits for any unreachable
-            ledger.
+    Blocks, and must be called from the main thread. `ready` is called with the URL once all routes
+    have started, which waits for any unreachable ledger.
 
     Raises:
         ConfigurationError: A setting is invalid.

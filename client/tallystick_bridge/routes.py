@@ -53,7 +53,6 @@ class End:
         return f"{self.ledger.book.account_name(self.account)}@{self.ledger.name}"
 
     def written(self, steps: int) -> str:
-        """Formats an amount in minor units of this account's unit."""
         return format_amount(steps, self.unit.symbol, self.unit.exponent)
 
     def steps(self, text: str) -> int:
@@ -68,7 +67,6 @@ class End:
         return parse_amount(text, {symbol: self.unit.exponent}, example=symbol).steps
 
     async def row(self) -> AccountRow:
-        """Reads the account's current row."""
         return await _own_account(self.ledger, self.account)
 
 
@@ -183,11 +181,7 @@ class Route:
     ) -> ReturnReason | None:
         """Returns the reason to return a hold unpaid, or None if it should be paid.
 
-        Args:
-            hold: The payer's hold.
-            destination: The payee and the amount.
-            now_ns: The current time on the payer's ledger.
-            may_pay: Whether the payer is in `payers`.
+        `now_ns` is the time on the payer's ledger. `may_pay` is whether the payer is in `payers`.
         """
         payee, amount = destination.account, destination.amount
         is_allowed = may_pay and (self.payees is None or payee in self.payees)

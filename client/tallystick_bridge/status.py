@@ -25,12 +25,8 @@ from tallystick_bridge.settings import Settings
 class Item:
     """A pending hold, refund or dispute, or a lost payment.
 
-    Attributes:
-        what: A hold's ID, or a refund or dispute with its sequence number.
-        amount: The formatted amount, with its unit.
-        age_s: The item's age in seconds.
-        state: A description of its state.
-        needs_person: Whether it probably needs manual intervention.
+    `what` is a hold's ID, or a refund or dispute with its sequence number. `amount` includes its
+    unit. `needs_person` means that it probably needs manual intervention.
     """
 
     what: str
@@ -42,14 +38,10 @@ class Item:
 
 @dataclass(slots=True)
 class RouteStatus:
-    """A route's balances and pending items.
+    """A route's balances and pending items, oldest first.
 
-    Attributes:
-        name: The route's name in the settings.
-        route: The route, or None if a ledger is unreachable.
-        position: The route's balances, or None if a ledger is unreachable.
-        obstacle: The reason that the route makes no offers, or empty.
-        items: The pending items, oldest first.
+    `route` and `position` are None if a ledger is unreachable. `obstacle` is the reason that the
+    route makes no offers, or empty.
     """
 
     name: str

@@ -71,8 +71,6 @@ class ApiKey:
 
 
 class ApiKeys:
-    """The API keys of one gateway."""
-
     def __init__(self, directory: Path) -> None:
         """Loads the keys in a gateway's directory.
 
@@ -165,11 +163,7 @@ class ApiKeys:
         return self._alter(name, lambda key: replace(key, revoked_at=key.revoked_at or now))
 
     def set_discount(self, name: str, discount: int) -> None:
-        """Sets an API key's discount, from its next call on.
-
-        Args:
-            name: The API key's.
-            discount: In basis points, below 10,000; 0 for none.
+        """Sets an API key's discount in basis points (below 10,000), from its next call on.
 
         Raises:
             ConfigurationError: There is no such key.

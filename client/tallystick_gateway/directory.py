@@ -12,14 +12,10 @@ _LOCK: Final = "lock"
 
 
 def lock_directory(directory: Path, *, was_moved: bool = False) -> int:
-    """Locks a directory until the returned file descriptor is closed.
+    """Locks a gateway's directory until the returned file descriptor is closed.
 
     The lock file contains its own inode number, which reveals a copy. Two gateways with one account
-    would release each other's holds.
-
-    Args:
-        directory: The gateway's directory.
-        was_moved: Accept a copy, because the original is no longer used.
+    would release each other's holds. `was_moved` accepts a copy whose original is no longer used.
 
     Raises:
         ConfigurationError: Another process has the lock, or the directory is a copy.

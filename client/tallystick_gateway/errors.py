@@ -70,13 +70,7 @@ class PaymentRefused(TallystickError):  # noqa: N818 - as above
 
 
 class ApiError(TallystickError):
-    """An error response for a client.
-
-    Attributes:
-        status: The HTTP status.
-        headers: Response headers, such as Retry-After.
-        param: The request field that caused it, if one did.
-    """
+    """An HTTP error response for a client. `param` is the request field that caused it, if any."""
 
     def __init__(
         self,
@@ -95,13 +89,11 @@ class ApiError(TallystickError):
 
     @property
     def type(self) -> str:
-        """The value of `error.type` in OpenAI's format."""
         default = "server_error" if self.status >= 500 else "invalid_request_error"
         return _OPENAI_TYPES.get(self.status, default)
 
     @property
     def body(self) -> dict[str, object]:
-        """The response body in OpenAI's format."""
         error = {"message": self.message, "type": self.type, "param": self.param, "code": self.code}
         return {"error": error}
 
@@ -111,12 +103,10 @@ class UpstreamError(ApiError):
 
 
 def invalid_request(param: str | None, message: str, code: str = "invalid_value") -> ApiError:
-    """Returns a 400 error about a request field."""
     return ApiError(400, code, message, param=param)
 
 
 def malformed_response() -> UpstreamError:
-    """Returns the error for an upstream response that cannot be parsed."""
     return UpstreamError(502, "bad_upstream", "The model server's response is malformed.")
 
 

@@ -43,7 +43,6 @@ _COUNTED_FIELDS: Final = (
 
 
 def new_tracker(request: Request, prompt_estimate: int | None = None) -> UsageTracker:
-    """Returns a tracker for a request."""
     return UsageTracker(
         prompt_estimate=prompt_estimate or request.prompt_estimate(),
         prompt_bound=request.prompt_bound(),
@@ -67,7 +66,6 @@ async def size_prompt(request: Request, tokenizer: Tokenizer) -> tuple[int, int]
 
 
 def count_tokens_body(request: Request) -> Json:
-    """Returns the body for `/v1/messages/count_tokens`."""
     return {name: request.fields[name] for name in _COUNTED_FIELDS if name in request.fields}
 
 

@@ -24,7 +24,6 @@ class CallSlots:
 
     @property
     def is_full(self) -> bool:
-        """Whether all slots are in use."""
         return self.in_use >= self._total
 
     @contextmanager
@@ -57,7 +56,6 @@ class RateLimit:
         self._times: dict[Hashable, deque[float]] = {}
 
     def add(self, caller: Hashable) -> None:
-        """Records an event."""
         if caller not in self._times and len(self._times) >= limits.MAX_CACHE_ENTRIES:
             del self._times[next(iter(self._times))]
         self._times.setdefault(caller, deque(maxlen=self._per_minute)).append(time.monotonic())

@@ -25,7 +25,6 @@ class Verbatim:
 
 
 def dumps(value: object) -> bytes:
-    """Returns compact JSON."""
     try:
         return orjson.dumps(value, default=lambda each: orjson.Fragment(each.text))
     except TypeError:
@@ -62,7 +61,6 @@ def objects_in(value: object) -> list[Json]:
 
 
 def utf8_size(text: str) -> int:
-    """Returns the length of a string in UTF-8."""
     return len(text) if text.isascii() else len(text.encode("utf-8", "surrogatepass"))
 
 

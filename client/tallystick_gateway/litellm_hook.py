@@ -101,8 +101,6 @@ class Part(Protocol):
 
 @dataclass(slots=True)
 class _Call:
-    """A call under its hold."""
-
     paid: PaidCall
     reader: ChatReader
     has_delivered: bool = False
@@ -114,11 +112,7 @@ class _ChargeHeaders(dict[str, str]):
 
 
 class Refusal(HTTPException):
-    """Gives LiteLLM's client the error that the gateway would return.
-
-    Attributes:
-        type: OpenAI's `error.type`, which LiteLLM copies.
-    """
+    """Gives LiteLLM's client the gateway's error. LiteLLM copies `type` to `error.type`."""
 
     def __init__(self, error: ApiError) -> None:
         super().__init__(error.status, error.body, error.headers)

@@ -38,7 +38,6 @@ class Metrics:
             self._responses.labels(status)
 
     def add_models(self, models: Iterable[str]) -> None:
-        """Starts the counters of these models at zero."""
         by_model = (self.stream_errors, self.abandoned, self._estimates, self._loss, self._unknown)
         for model in models:
             for counter in by_model:
@@ -51,11 +50,9 @@ class Metrics:
         Gauge(f"tallystick_gateway_{name}", description, registry=self.registry).set_function(read)
 
     def responded(self, status: int) -> None:
-        """Counts a response."""
         self._responses.labels(status).inc()
 
     def charged(self, model: str, used: Used, loss: int) -> None:
-        """Counts a charge."""
         for meter, count in used.usage:
             if meter.group in _DIRECTIONS:
                 self._tokens.labels(model, _DIRECTIONS[meter.group]).inc(count)

@@ -18,11 +18,7 @@ _LOG: Final = logging.getLogger("tallystick.gateway")
 class PaidCall:
     """A call whose money is held. `settle` must be called exactly once.
 
-    Attributes:
-        request: What the client asked for.
-        hold: Its hold.
-        tracker: What it has used so far.
-        estimator: Completes that where the server has not counted.
+    `tracker` has the usage so far, and `estimator` completes what the server has not counted.
     """
 
     def __init__(

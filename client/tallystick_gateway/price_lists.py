@@ -20,11 +20,9 @@ _SHOWN: Final = 5
 
 
 def read_prices(path: Path, unit: str) -> dict[str, dict[str, str]]:
-    """Returns the prices of each model, by meter, as `Route.prices` has them.
+    """Returns each model's prices, by meter, from one provider's list, as in `Route.prices`.
 
-    Args:
-        path: A price list of one provider.
-        unit: What the gateway sells in.
+    `unit` is what the gateway sells in.
 
     Raises:
         BookUnreadable: The file cannot be read, or something in it has two meanings.

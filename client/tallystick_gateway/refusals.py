@@ -31,55 +31,45 @@ _RETRY_SOON: Final = {"Retry-After": "1"}
 
 
 def unauthorized() -> ApiError:
-    """Returns the error for a request without a valid API key."""
     return ApiError(401, "invalid_api_key", "This API key is not valid.")
 
 
 def rate_limited(message: str, retry_after_s: float = 1, code: str = "") -> ApiError:
-    """Returns a 429 error."""
     headers = {"Retry-After": str(max(1, ceil(retry_after_s)))}
     return ApiError(429, code or "rate_limit_exceeded", message, headers=headers)
 
 
 def overloaded() -> ApiError:
-    """Returns the error for a gateway that cannot keep up."""
     return rate_limited("The gateway is overloaded. Retry in a moment.", code="gateway_overloaded")
 
 
 def ledger_unreachable() -> ApiError:
-    """Returns the error for a call that cannot be paid because the ledger does not answer."""
     message = "Payments are not available at the moment."
     return ApiError(503, "payments_unavailable", message, headers=_RETRY_SOON)
 
 
 def journal_full() -> ApiError:
-    """Returns the error for a gateway that cannot record charges."""
     message = "The gateway cannot record charges, because its journal's disk is full or failing."
     return ApiError(503, "journal_full", message, headers={"Retry-After": "10"})
 
 
 def internal_error() -> ApiError:
-    """Returns the error for a bug in the gateway."""
     return ApiError(500, "internal_error", "The gateway failed to serve the request.")
 
 
 def shutting_down() -> ApiError:
-    """Returns the error for a call that shutdown has cut off."""
     return ApiError(503, "shutting_down", "The gateway is stopping.", headers=_RETRY_SOON)
 
 
 def no_price() -> ApiError:
-    """Returns the error for a model that no rate card prices."""
     return ApiError(503, "no_price", "This model has no price at the moment.")
 
 
 def payment_required(code: str, message: str) -> ApiError:
-    """Returns a 402 error."""
     return ApiError(402, code, message)
 
 
 def for_hold(error: TallystickError, *, is_x402: bool = False) -> ApiError:
-    """Returns the client's error for a hold that was not created."""
     refusal = _about_customer(error)
     if refusal is not None:
         return refusal

@@ -31,7 +31,6 @@ class Reloader:
             self._applied = None
 
     async def run(self) -> None:
-        """Checks the file until it is cancelled."""
         checks = 0
         while True:
             await asyncio.sleep(limits.RELOAD_EVERY_S)

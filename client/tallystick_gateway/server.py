@@ -110,11 +110,8 @@ async def open_service(
 ) -> tuple[Service, ApiKeys]:
     """Opens everything behind HTTP, and settles what an earlier process left open.
 
-    Args:
-        stack: Closes it, after the pending charges.
-        settings: The gateway's settings.
-        upstreams: Asks model servers for token counts; None if another program calls them.
-        releases_strangers: See `Gateway`.
+    `stack` closes it, after the pending charges. `upstreams` is asked for token counts; None if
+    another program calls the model servers. For `releases_strangers`, see `Gateway`.
 
     Raises:
         ConfigurationError, TallystickError: See `Gateway`.
@@ -169,10 +166,8 @@ def run(
 ) -> None:
     """Runs a gateway in the main thread until SIGTERM or SIGINT. It waits for the ledger.
 
-    Args:
-        settings: The gateway's settings.
-        releases_strangers: See `Gateway`.
-        ready: Called with the base URL once clients can connect.
+    Calls `ready` with the base URL once clients can connect. For `releases_strangers`, see
+    `Gateway`.
 
     Raises:
         ConfigurationError, TallystickError: It cannot start; see `Gateway`.
@@ -250,7 +245,6 @@ class _Server(uvicorn.Server):
 
     @contextmanager
     def capture_signals(self) -> Iterator[None]:
-        """Leaves signals to the caller."""
         yield
 
     def start(self) -> str:

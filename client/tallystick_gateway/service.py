@@ -54,11 +54,7 @@ class Caller:
 
 
 class PaymentRequired(ApiError):  # noqa: N818 - the name of the status
-    """A 402 error.
-
-    Attributes:
-        accepts: The x402 offers that would pay for the call.
-    """
+    """A 402 error, with the x402 offers that would pay for the call in `accepts`."""
 
     def __init__(self, error: ApiError, accepts: list[dict[str, object]]) -> None:
         super().__init__(error.status, error.code, error.message)
@@ -68,13 +64,7 @@ class PaymentRequired(ApiError):  # noqa: N818 - the name of the status
 class Service:
     """Everything behind HTTP.
 
-    Attributes:
-        settings: The current settings, with the routes as they were last reloaded.
-        holds: Creates and settles holds.
-        upstreams: Calls model servers.
-        metrics: What is counted.
-        monitor: Watches the event loop.
-        x402: Makes offers and checks payments; None if x402 is off.
+    `settings` has the routes as they were last reloaded. `x402` is None if x402 is off.
     """
 
     def __init__(

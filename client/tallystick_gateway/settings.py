@@ -218,5 +218,4 @@ class Settings(Section):
         return sorted(found)
 
     def file(self, path: Path) -> Path:
-        """Resolves a path in these settings against the directory."""
         return self.directory / path.expanduser()

@@ -18,8 +18,6 @@ _PATH_PREFIXES: Final = ("/", ".", "~")
 
 
 class Tokenizer:
-    """The tokenizer of one model."""
-
     def __init__(self, encoder: "CompiledTokenizer") -> None:
         self._encoder = encoder
 
@@ -27,9 +25,7 @@ class Tokenizer:
     def load(cls, name: str, home: Path) -> Self:
         """Loads a tokenizer. This blocks, possibly for seconds.
 
-        Args:
-            name: A folder with `tokenizer.json`, or the name of a model on huggingface.co.
-            home: The base of a relative folder.
+        `name` is a folder with `tokenizer.json`, relative to `home`, or a model on huggingface.co.
 
         Raises:
             ConfigurationError: It cannot be loaded, or `tokenizers` is missing or too old.
@@ -61,9 +57,7 @@ class Tokenizer:
     async def count(self, texts: Iterable[str], *, special_as_text: bool = False) -> int:
         """Returns the tokens of these texts, each encoded alone.
 
-        Args:
-            texts: The texts.
-            special_as_text: Encode the names of special tokens as text, which takes more tokens.
+        `special_as_text` encodes the names of special tokens as text, which takes more tokens.
         """
         return await asyncio.to_thread(sum, (self._count(x, special_as_text) for x in texts))
 

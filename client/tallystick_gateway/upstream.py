@@ -49,11 +49,9 @@ class Attempt:
 
 @dataclass(frozen=True, slots=True)
 class ServerStatus:
-    """The result of checking a model server.
+    """A model server `is_up` if it answered, and not with a proxy's or a starting server's error.
 
-    Attributes:
-        is_up: Whether it answered, and not with a proxy's or a starting server's error.
-        context_lengths: By the server's name for each model, where it reports them.
+    `context_lengths` is by the server's name for each model, where it reports them.
     """
 
     is_up: bool
@@ -61,8 +59,6 @@ class ServerStatus:
 
 
 class Upstreams:
-    """The connections to all model servers."""
-
     def __init__(self) -> None:
         tracing = aiohttp.TraceConfig()
         tracing.on_request_headers_sent.append(_on_sent)
@@ -77,7 +73,6 @@ class Upstreams:
         self._checks: dict[str, tuple[float, asyncio.Task[ServerStatus]]] = {}
 
     async def close(self) -> None:
-        """Closes all connections."""
         for _, check in self._checks.values():
             check.cancel()
         await self._session.close()

@@ -43,13 +43,8 @@ def back_up(
 ) -> list[str]:
     """Appends new blocks to a backup and returns the errors of nodes that failed.
 
-    Args:
-        client: A client with an AUDIT key.
-        backup: The backup of the client's ledger.
-        writer: The backup's only writer.
-        pace: The rate limit.
-        quorum: The number of node signatures required. Defaults to a majority.
-        on_copied: Called with the current and the target number of envelopes.
+    `client` needs an AUDIT key, and `writer` must be the only one. `quorum` nodes must sign, by
+    default a majority. `on_copied` gets the current and the target number of envelopes.
 
     Raises:
         LedgerForked: The nodes' log conflicts with the backup.

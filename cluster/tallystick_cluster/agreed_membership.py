@@ -52,13 +52,8 @@ def agreed_membership(
 ) -> Membership:
     """Returns the membership that two nodes agree on, or that the only responder has.
 
-    Each member includes every address that any node reported for it.
-
-    Args:
-        genesis: The ledger's genesis.
-        ca_pem: The CA certificates for verifying the nodes.
-        endpoints: The nodes' addresses.
-        to_change: Whether to require that the rules support membership changes.
+    Each member includes every address that any node reported for it. `to_change` requires that the
+    rules support membership changes.
 
     Raises:
         ClusterError: No node is reachable, no two agree, or changes are unsupported.
@@ -130,7 +125,6 @@ def _keys(nodes: Iterable[Member]) -> list[Member]:
 
 
 def _reached(member: Member, said: Sequence[Membership]) -> Member:
-    """Returns the member with every address that any node reported for it."""
     known = [each.members[member.raft_id] for each in said if member.raft_id in each.members]
     more = dict.fromkeys(" ".join(each.addresses for each in known).split())
     return replace(member, more_client_addresses=tuple(more))

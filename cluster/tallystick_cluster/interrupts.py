@@ -68,7 +68,6 @@ def run_interruptible(main: Coroutine[Any, Any, T]) -> T:
 
 @contextmanager
 def handled_by(handler: Handler, *numbers: signal.Signals) -> Iterator[None]:
-    """Installs a signal handler for the duration of the block."""
     previous = {number: signal.signal(number, handler) for number in numbers}
     try:
         yield

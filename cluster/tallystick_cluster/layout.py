@@ -78,7 +78,6 @@ class ClusterLayout:
 
     @property
     def genesis(self) -> bytes:
-        """The contents of the genesis file."""
         return (self.directory / GENESIS_FILE).read_bytes()
 
     @property
@@ -87,24 +86,20 @@ class ClusterLayout:
 
     @property
     def ca_pem(self) -> bytes:
-        """The cluster's CA certificate, as PEM."""
         return (self.directory / CA_CERTIFICATE_FILE).read_bytes()
 
     @property
     def endpoints(self) -> list[str]:
-        """The client addresses of all nodes."""
         return [node.client for node in self.nodes]
 
     @property
     def operator_key(self) -> SigningKey:
-        """The signing key of the cluster's operator."""
         return read_key_file(self.directory / KEYS_DIRECTORY / OPERATOR_KEY_FILE).key
 
     def node_directory(self, raft_id: int) -> Path:
         return self.directory / f"node-{raft_id}"
 
     def save(self) -> None:
-        """Writes the layout to `cluster.json`."""
         content = {"origin": self.origin, "nodes": [asdict(node) for node in self.nodes]}
         write_text(self.directory / CLUSTER_FILE, json.dumps(content, indent=2) + "\n")
 
@@ -177,16 +172,10 @@ def create_cluster(
     checkpoint_every_bytes: int | None = None,
     terms: Terms | None = None,
 ) -> ClusterLayout:
-    """Creates a local cluster's keys, genesis and node directories without starting it.
+    """Creates a local cluster of 1 to 9 nodes, with keys and genesis, without starting it.
 
-    Args:
-        directory: The cluster's directory, created if missing.
-        node_count: The number of nodes, from 1 to 9.
-        now_ns: The current time, for the certificates.
-        entropy: The source of random bytes.
-        origin: The ledger's origin. Ignored if `terms` is given.
-        checkpoint_every_bytes: The log size between snapshots, or None for the default.
-        terms: The genesis parameters, or None for the defaults.
+    `directory` is created if missing. `now_ns` dates the certificates. `terms` overrides `origin`.
+    `checkpoint_every_bytes` is the log size between snapshots. None selects the defaults.
 
     Raises:
         LedgerError: The parameters are invalid. Nothing was written.

@@ -61,7 +61,6 @@ class NodeState:
 
 
 def process_of(layout: ClusterLayout, raft_id: int) -> psutil.Process | None:
-    """Returns a node's process, or None if it is not running."""
     path = layout.node_directory(raft_id) / PID_FILE
     try:
         content = json.loads(path.read_text())
@@ -376,5 +375,4 @@ def log_tail(layout: ClusterLayout, raft_id: int) -> str:
 
 
 def cluster_directory(given: Path | None) -> Path:
-    """Returns the given cluster directory, or the default one."""
     return Path("tallystick-cluster") if given is None else given

@@ -190,7 +190,6 @@ def _bring_in(
 
 
 def _finish(layout: ClusterLayout) -> None:
-    """Marks the addition of the newest node as complete."""
     newest = layout.nodes[-1].raft_id
     (layout.node_directory(newest) / _UNFINISHED_FILE).unlink(missing_ok=True)
 

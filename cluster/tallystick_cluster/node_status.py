@@ -34,14 +34,9 @@ def ask_node(
     timeout_s: float,
     metadata: tuple[tuple[str, bytes]] | None = None,
 ) -> ledger_pb2.GetStatusResponse | None:
-    """Sends an encoded GetStatus request to a node. Returns None if the call fails.
+    """Sends an encoded GetStatus request to a node's client `host:port`. None if the call fails.
 
-    Args:
-        ca_pem: The trusted CA certificates.
-        address: The node's client address, as `host:port`.
-        request: An encoded GetStatusRequest.
-        timeout_s: The call's timeout.
-        metadata: A read token, for requests that need authorization.
+    `metadata` is a read token, for requests that need authorization.
     """
     credentials = grpc.ssl_channel_credentials(ca_pem)
     with grpc.secure_channel(address, credentials, options=DIRECT) as channel:

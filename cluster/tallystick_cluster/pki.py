@@ -299,7 +299,6 @@ def _sign(
 
 
 def expires_on(certificate_pem: bytes) -> date:
-    """Returns the UTC date on which a certificate expires."""
     return _load_certificate(certificate_pem).not_valid_after_utc.date()
 
 

@@ -81,13 +81,10 @@ class Payee:
 
 @dataclass(frozen=True, slots=True)
 class Offers:
-    """The model, meters and rate cards used to generate metered traffic.
+    """The model, meters (input and output tokens) and rate cards for metered traffic.
 
-    Attributes:
-        model: The model's name ID (16 bytes).
-        meters: The name IDs of the input and output token meters.
-        cards: The concatenated IDs of each payee's rate card (16 bytes each).
-        priced_from_ns: When all of the cards are in effect.
+    IDs have 16 bytes, and `cards` concatenates one per payee. All are in effect at
+    `priced_from_ns`.
     """
 
     model: bytes
@@ -126,7 +123,6 @@ class Population:
 
     @classmethod
     def read(cls, path: Path) -> Self:
-        """Loads a population saved by `write`."""
         content = json.loads(path.read_text())
         parties = tuple(
             Party(
@@ -169,14 +165,9 @@ def plan_population(
     accounts_each: int,
     funds: int = FUNDS,
 ) -> Plan:
-    """Signs the envelopes that create a unit, principals and their funded accounts.
+    """Signs the envelopes that create a unit, paying principals and their accounts.
 
-    Args:
-        ledger_id: The ledger's ID.
-        operator: The only operator key in the genesis.
-        parties: The number of paying principals.
-        accounts_each: The number of accounts per principal.
-        funds: The amount issued to each account.
+    Each account is issued `funds`. `operator` must be the only operator key in the genesis.
     """
     owner = Party(operator.seed, operator_principal(ledger_id, 0), b"")
     registration, making = owner.draft(ledger_id), owner.draft(ledger_id)
@@ -210,7 +201,6 @@ def plan_population(
 
 
 def _register(registration: Draft) -> Party:
-    """Adds a new principal with a random key to the `registration` draft."""
     key, principal = SigningKey(os.urandom(32)), PrincipalId(registration.next_id())
     possession = prove_possession(key, registration.ledger_id, principal)
     registration.add(Principal(PrincipalType.ORGANISATION, key.public_key, possession, principal))

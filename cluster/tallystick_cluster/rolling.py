@@ -91,7 +91,6 @@ def _is_whole(status: GetStatusResponse | None, committed: int | None) -> bool:
 
 
 def _why(states: Sequence[NodeState], missing: Sequence[int], timeout_s: float) -> str:
-    """Describes why the cluster did not become healthy within the timeout."""
     silent = [state.raft_id for state in states if state.status is None]
     if silent:
         return f"node {silent[0]} did not respond within {timeout_s:.0f} s"

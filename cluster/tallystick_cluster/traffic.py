@@ -56,8 +56,6 @@ SIGNER: Final = HEADER.slice_of("signer")
 
 @dataclass(frozen=True, slots=True)
 class Party:
-    """A generated principal with its signing key and one account."""
-
     key: SigningKey
     principal: PrincipalId
     account: AccountId
@@ -72,11 +70,9 @@ class Traffic:
     parties: tuple[Party, ...]
 
     def party_of(self, key: bytes) -> Party:
-        """Returns the party with the given public key."""
         return next(party for party in self.parties if party.key.public_key == key)
 
     def signer_of(self, envelope: bytes) -> Signer:
-        """Returns the signer of an encoded envelope."""
         party = self.party_of(envelope[SIGNER])
         return Signer(party.key, party.principal)
 
@@ -105,12 +101,10 @@ def setup_traffic(layout: ClusterLayout) -> Traffic:
 
 
 def submitter(channel: grpc.Channel) -> Submit:
-    """Returns a blocking stub for the Submit RPC."""
     return channel.unary_unary(wire.SUBMIT_METHOD, *_CODECS)
 
 
 def async_submitter(channel: aio.Channel) -> AsyncSubmit:
-    """Returns an async stub for the Submit RPC."""
     call: AsyncSubmit = channel.unary_unary(wire.SUBMIT_METHOD, *_CODECS)
     return call
 
@@ -148,7 +142,6 @@ def submit_all(layout: ClusterLayout, messages: Iterable[bytes]) -> None:
 
 
 def codes_of(answer: wire.SubmitResponse) -> set[Code]:
-    """Returns the distinct outcome codes in a Submit response."""
     outcomes = answer.outcomes
     found = {outcomes[at : at + 2] for at in range(0, len(outcomes), OUTCOME_BYTES)}
     return {Code(int.from_bytes(code, "little")) for code in found}

@@ -21,10 +21,7 @@ from tallystick_ledger.limits import ENVELOPE_HEADER_BYTES
 class Acknowledgement:
     """The outcome of one envelope, as reported to a client or found in a node's log.
 
-    Attributes:
-        first_sequence: Sequence number of the envelope's first record.
-        timestamp_ns: Timestamp of the envelope's first record.
-        results: 16 bytes per record, or empty if all results are OK.
+    The timestamp is the first record's. `results` has 16 bytes per record, or none if all are OK.
     """
 
     first_sequence: int
@@ -40,11 +37,8 @@ def header_digest(envelope: bytes | memoryview) -> bytes:
 class AcknowledgementLog:
     """Collects the acknowledgements of all clients and checks their consistency.
 
-    Attributes:
-        told: The first acknowledgement of each envelope, by header digest.
-        repeats: Number of repeated acknowledgements.
-        refused: Number of envelopes rejected before sequencing, by code.
-        contradictions: A description of each inconsistency found.
+    `told` has each envelope's first acknowledgement, by header digest, and `repeats` counts later
+    ones. `refused` counts envelopes rejected before sequencing, by code.
     """
 
     def __init__(self) -> None:
@@ -58,7 +52,6 @@ class AcknowledgementLog:
 
     @property
     def count(self) -> int:
-        """The number of distinct envelopes acknowledged so far."""
         return len(self.told)
 
     @property
@@ -101,7 +94,6 @@ class AcknowledgementLog:
             )
 
     async def until(self, count: int) -> None:
-        """Waits until `count` envelopes have been acknowledged in total."""
         if len(self.told) >= count:
             return
         future: asyncio.Future[None] = asyncio.get_running_loop().create_future()
@@ -110,7 +102,6 @@ class AcknowledgementLog:
         await future
 
     async def more(self, count: int) -> None:
-        """Waits until `count` more envelopes have been acknowledged."""
         await self.until(len(self.told) + count)
 
     def _contradict(self, digest: bytes, what: str) -> None:

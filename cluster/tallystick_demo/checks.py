@@ -9,13 +9,7 @@ SHOWN_PROBLEMS: Final = 3
 
 @dataclass(frozen=True, slots=True)
 class Check:
-    """The result of one end-of-run check.
-
-    Attributes:
-        name: Machine-readable identifier.
-        ok: Whether the check passed.
-        text: Description of the check, followed by any problems found.
-    """
+    """One end-of-run check: a machine-readable `name`, and `text` followed by any problems."""
 
     name: str
     ok: bool

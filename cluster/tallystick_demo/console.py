@@ -32,7 +32,6 @@ class Screen:
         self._console.print(text, soft_wrap=not self._is_terminal)
 
     def step(self, text: str, seconds: float) -> None:
-        """Prints a completed step with its duration."""
         self._console.print(f"{text} [dim]({seconds:.1f} s)[/dim]")
 
     @contextmanager
@@ -66,12 +65,10 @@ class Screen:
         self._console.print(table)
 
     def verdict(self, text: str, *, ok: bool) -> None:
-        """Prints a check's result with a pass or fail mark."""
         mark = "[green]✓[/green]" if ok else "[bold red]✗[/bold red]"
         self._console.print(f"{mark} {escape(text)}", soft_wrap=True)
 
     def summary(self, text: str) -> None:
-        """Prints the closing summary in bold."""
         self._console.print(f"\n[bold]{text}[/bold]", soft_wrap=True)
 
 

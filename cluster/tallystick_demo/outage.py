@@ -24,14 +24,10 @@ AWAY_S: Final = 2.0
 
 @dataclass(frozen=True, slots=True)
 class Outage:
-    """The nodes involved in a leader failover and its monotonic timestamps.
+    """The Raft ids and monotonic timestamps of a leader failover.
 
-    Attributes:
-        node: Raft id of the leader that was killed.
-        successor: Raft id of the leader after the node caught up.
-        killed_at_s: The time at which the process was gone.
-        started_at_s: The time at which the node was restarted.
-        back_at_s: The time at which the node had caught up.
+    `node` was killed: its process was gone at `killed_at_s`, restarted at `started_at_s` and caught
+    up at `back_at_s`. `successor` was the leader after that.
     """
 
     node: int

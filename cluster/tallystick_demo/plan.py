@@ -38,7 +38,6 @@ class Offer:
     share: int
 
     def charge_nano(self, context_tokens: int, generated_tokens: int) -> int:
-        """Returns the price of a request in nano-USD."""
         return self.input_nano * context_tokens + self.output_nano * generated_tokens
 
     @property
@@ -94,7 +93,6 @@ class Plan:
     offers: tuple[Offer, ...]
 
     def cost_nano(self, job: Job) -> int:
-        """Returns a job's actual cost in nano-USD."""
         offer = self.offers[job.provider]
         return offer.charge_nano(job.usage.context_tokens, job.usage.generated_tokens)
 
@@ -113,12 +111,8 @@ def make_plan(
 ) -> Plan:
     """Randomly assigns requests to consumers and providers, and sizes the deposits.
 
-    Args:
-        usage: The requests to settle.
-        weights: One weight per consumer, largest first.
-        in_flight: Maximum number of requests with an open hold at once.
-        seed: Random seed. The same arguments always produce the same plan.
-        offers: The providers' prices and shares.
+    `weights` has one per consumer, largest first. At most `in_flight` requests have an open hold at
+    once. The same arguments always produce the same plan.
 
     Raises:
         DemoError: A request exceeds the models' token limits, so no hold would cover it.

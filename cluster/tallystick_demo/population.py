@@ -32,14 +32,9 @@ Entropy = Callable[[int], bytes]
 
 @dataclass(frozen=True, slots=True)
 class Party:
-    """A consumer or provider with its keys and its money and token accounts.
+    """A consumer or provider with its keys and its USD and TOKEN accounts.
 
-    Attributes:
-        name: The name in the plan.
-        owner: The OWNER key.
-        worker: A consumer's SPEND key or a provider's METER key.
-        money: The USD account.
-        tokens: The TOKEN account.
+    `owner` is the OWNER key. `worker` is a consumer's SPEND key or a provider's METER key.
     """
 
     name: str
@@ -65,7 +60,6 @@ class Population:
 
     @property
     def signers(self) -> list[Signer]:
-        """The keys of the issuer and of all consumers and providers."""
         parties = (*self.consumers, *self.providers)
         return [self.issuer, *(key for party in parties for key in (party.owner, party.worker))]
 

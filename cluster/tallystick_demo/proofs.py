@@ -61,7 +61,6 @@ class Evidence:
 
 
 def prove(evidence: Evidence) -> list[Check]:
-    """Runs all end-of-run checks."""
     checks: tuple[Callable[[Evidence], Check], ...] = (
         exactly_once,
         same_log,

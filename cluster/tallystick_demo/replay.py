@@ -84,8 +84,6 @@ def account_rows(state_rows: bytes) -> Iterator[AccountRow]:
 
 
 class _Replay:
-    """Replays one node's log on a fresh kernel."""
-
     def __init__(
         self, raft_id: int, genesis: bytes, store: Store, common: int, wanted: frozenset[int]
     ) -> None:

@@ -63,12 +63,8 @@ class Settlement:
 class Settler:
     """Settles the plan's jobs concurrently through the SDK.
 
-    Attributes:
-        client: Provides the connections. Each envelope has its own signer.
-        plan: The jobs to settle.
-        population: The keys and accounts.
-        on_done: Called after each request with the number completed, including rejected ones.
-        settlement: The results so far.
+    `client` only provides connections: each envelope has its own signer. `on_done` is called after
+    each request with the number completed, including rejected ones.
     """
 
     client: AsyncClient

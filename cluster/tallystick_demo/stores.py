@@ -112,10 +112,7 @@ def compare(
 ) -> list[str]:
     """Returns all inconsistencies among the nodes and the clients' acknowledgements.
 
-    Args:
-        holdings: The replays of all nodes.
-        witness: The acknowledgements that clients received.
-        told_digest: The final state digest that the running nodes reported, if known.
+    `told_digest` is the final state digest that the running nodes reported, if known.
     """
     faults: list[str] = []
     first = holdings[0]

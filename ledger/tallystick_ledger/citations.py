@@ -105,7 +105,6 @@ class Citation:
 
     @classmethod
     def decode(cls, data: BytesLike) -> Self:
-        """Decodes a citation, raising `CitationError` if its length is wrong."""
         if len(data) != limits.CITATION_BYTES:
             raise CitationError(
                 f"invalid citation length: expected {limits.CITATION_BYTES} bytes, got {len(data)}"
@@ -153,7 +152,6 @@ class Citations:
         self._by_number = {each.sequence_number: each for each in given}
 
     def get(self, sequence_number: SequenceNumber) -> Citation | None:
-        """Returns the citation for a sequence number, or None if none was supplied."""
         return self._by_number.get(sequence_number)
 
 
@@ -229,11 +227,8 @@ class Postings:
     ) -> None:
         """Indexes the payments of an applied block.
 
-        Args:
-            block: The encoded block.
-            results: 16 bytes per record.
-            effects: 128 bytes per effect.
-            effect_counts: The number of effects of each envelope.
+        `results` has 16 bytes per record and `effects` 128 per effect. `effect_counts` is per
+        envelope.
         """
         parsed = Block.parse(block)
         first, timestamp_ns = parsed.header.first_sequence, parsed.header.timestamp_ns

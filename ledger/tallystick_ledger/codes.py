@@ -172,15 +172,12 @@ class Code(IntEnum):
 
     @property
     def is_refusal(self) -> bool:
-        """Whether the code rejects an envelope before it is written to the log."""
         return 0 < self < FIRST_RESULT_CODE
 
     @property
     def meaning(self) -> str:
-        """A one-sentence description of the code."""
         return TEXTS[self.name][0]
 
     @property
     def advice(self) -> str:
-        """The suggested action for a caller that receives the code."""
         return TEXTS[self.name][1]

@@ -29,8 +29,6 @@ class FieldError(LedgerError, ValueError):
 
 
 class CodedError(LedgerError, ValueError):
-    """Base class for errors that carry a ledger result code and a detail message."""
-
     def __init__(self, code: Code, detail: str) -> None:
         super().__init__(f"{code.name}: {detail}")
         self.code = code
@@ -49,8 +47,6 @@ class RefusedError(CodedError):
 
 
 class MalformedError(RefusedError):
-    """An envelope or block does not follow the binary format."""
-
     def __init__(self, detail: str) -> None:
         super().__init__(Code.MALFORMED, detail)
 

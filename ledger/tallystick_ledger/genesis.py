@@ -62,11 +62,7 @@ class Caps:
 class Predecessor:
     """The identity and final state of an earlier ledger that this ledger succeeds.
 
-    Attributes:
-        ledger_id: The earlier ledger's id: 32 bytes, not all zero.
-        tree_size: The final number of leaves in its log.
-        tree_root: The final Merkle root of its log, 32 bytes.
-        state_digest: Its final state digest, 32 bytes.
+    The id, root and digest are 32 bytes each, and the id is not all zero.
     """
 
     ledger_id: LedgerId

@@ -72,7 +72,6 @@ def joined_operator_principal(ledger_id: LedgerId, key: PublicKey) -> PrincipalI
 
 
 def node_principal(ledger_id: LedgerId, raft_id: int) -> PrincipalId:
-    """Returns the principal id of a node."""
     return _genesis_principal(ledger_id, limits.GENESIS_NODE_PRINCIPAL_BASE + raft_id)
 
 
@@ -99,7 +98,6 @@ def new_envelope_id(now_ms: int, random_bytes: bytes) -> EnvelopeId:
 
 
 def id_time_ms(envelope_id: EnvelopeId) -> int:
-    """Returns the timestamp in an envelope id, in Unix milliseconds."""
     return int.from_bytes(envelope_id, "little") >> _ID_RANDOM_BITS
 
 
@@ -112,7 +110,6 @@ def id_time_ns(envelope_id: EnvelopeId) -> TimestampNs:
 
 
 def require_length(name: str, value: bytes, length: int) -> None:
-    """Raises `FieldError` unless `value` is exactly `length` bytes."""
     if not isinstance(value, bytes):
         raise FieldError(f"{name} must be bytes, not {type(value).__name__}")
     if len(value) != length:
@@ -120,7 +117,6 @@ def require_length(name: str, value: bytes, length: int) -> None:
 
 
 def require_uint(name: str, value: int, maximum: int, minimum: int = 0) -> None:
-    """Raises `FieldError` unless `value` is an integer from `minimum` to `maximum`."""
     if isinstance(value, bool) or not isinstance(value, int):
         raise FieldError(f"{name} must be an int, not {type(value).__name__}")
     if not minimum <= value <= maximum:

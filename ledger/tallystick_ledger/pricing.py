@@ -48,7 +48,6 @@ class Window:
 
     @property
     def is_valid(self) -> bool:
-        """Whether the start, end and weekday mask are all in range."""
         starts = 0 <= self.start_minute < MINUTES_PER_DAY
         ends = 1 <= self.end_minute <= MINUTES_PER_DAY
         return starts and ends and 1 <= self.weekdays <= ALL_DAYS
@@ -58,7 +57,6 @@ class Window:
         return any((minute - start) % _MINUTES_PER_WEEK < self.length for start in self.starts)
 
     def overlaps(self, other: "Window") -> bool:
-        """Returns whether two windows have any minute in common."""
         return any(map(other.covers, self.starts)) or any(map(self.covers, other.starts))
 
     @property
@@ -116,11 +114,8 @@ class Line(Protocol):
 class Served:
     """The model, tier, region and time with which a request was served.
 
-    Attributes:
-        model: The model's name id.
-        tier: The tier's name id, or zero if unspecified.
-        region: The region's name id, or zero if unspecified.
-        at_ns: The time that selects the price window: when the hold was created.
+    An unspecified tier or region is zero. `at_ns`, when the hold was created, selects the price
+    window.
     """
 
     model: NameId
@@ -163,14 +158,8 @@ def price(
 ) -> int:
     """Returns the total price of `usage` in minor units, rounded half up once.
 
-    Args:
-        lines: The rate card's lines, in any order.
-        length_meters: The meters whose sum is the request's length.
-        usage: The quantity used of each meter.
-        served: The model, tier, region and time.
-
-    Returns:
-        The amount, which may exceed the range of a u128.
+    `lines` may be in any order. The sum of `length_meters` is the request's length. The result may
+    exceed the range of a u128.
 
     Raises:
         UnpricedError: A meter has no applicable line, or its SAME_AS target has none.

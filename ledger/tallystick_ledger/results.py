@@ -35,8 +35,6 @@ OK_RESULT: Final = bytes(limits.RESULT_BYTES)
 
 
 class Cause(IntEnum):
-    """The event that produced an effect."""
-
     CAPTURE = 1
     RELEASE = 2
     EXPIRY = 3
@@ -82,13 +80,11 @@ class LimitDetail:
     by_holds: bool = False
 
     def encode(self) -> int:
-        """Packs the fields into a 32-bit `detail` value."""
         where = self.target | self.window << 3 | self.above << 6 | self.by_holds << 9
         return where | self.resets_in_s << 10
 
     @classmethod
     def decode(cls, detail: int) -> Self:
-        """Unpacks a `detail` value, raising `RowError` if it is invalid."""
         try:
             target, window = LimitTarget(detail & 7), LimitWindow(detail >> 3 & 7)
         except ValueError as error:
@@ -112,7 +108,6 @@ class Result:
 
     @property
     def is_ok(self) -> bool:
-        """Whether the record succeeded."""
         return self.code is Code.OK
 
     def encode(self) -> bytes:
@@ -120,7 +115,6 @@ class Result:
 
     @classmethod
     def decode(cls, data: bytes) -> Self:
-        """Decodes a 16-byte result, raising `RowError` if it is invalid."""
         _require_length("result", data, limits.RESULT_BYTES)
         code, _, detail = _RESULT.unpack(data)
         try:
@@ -187,7 +181,6 @@ class Effect:
 
     @classmethod
     def decode(cls, data: bytes) -> Self:
-        """Decodes a 128-byte effect, raising `RowError` if it is invalid."""
         _require_length("effect", data, limits.EFFECT_BYTES)
         cause, _, record_index, debit, credit, amount, origin, *more = _EFFECT.unpack(data)
         is_of_claim = cause in _OF_CLAIMS
@@ -236,7 +229,6 @@ def decode_effects(data: bytes) -> list[Effect]:
 
 
 def all_ok(data: bytes) -> bool:
-    """Returns whether all of the concatenated results are OK."""
     return data.count(0) == len(data)
 
 

@@ -28,13 +28,9 @@ _FEBRUARY: Final = 11  # months after March
 
 @dataclass(frozen=True, slots=True)
 class ZoneTable:
-    """A time zone's UTC offsets over a limited period.
+    """A time zone's UTC offsets, negative west of Greenwich, in [`from_ns`, `horizon_ns`).
 
-    Attributes:
-        from_ns: The start of the period that the table covers.
-        horizon_ns: The exclusive end of that period.
-        first_offset_s: The UTC offset from `from_ns` on; negative west of Greenwich.
-        transitions: (time, new offset) pairs within the period, in ascending order.
+    `transitions` are (time, new offset) pairs in ascending order.
     """
 
     from_ns: TimestampNs
@@ -51,7 +47,6 @@ class ZoneTable:
 
 
 def zone_id(ledger_id: LedgerId, name: str) -> ZoneId:
-    """Derives a time zone's id from the ledger id and the zone's name."""
     text = name.encode().ljust(limits.ZONE_NAME_BYTES, b"\0")
     return ZoneId(hashlib.sha256(ZONE_DOMAIN + ledger_id + text).digest()[: limits.ID_BYTES])
 

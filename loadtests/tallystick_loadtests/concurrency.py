@@ -60,12 +60,7 @@ _OTHERS: Final = (
 class Outcome:
     """The result of spending one budget, in tokens.
 
-    Attributes:
-        budget: The size of the budget.
-        spent: The amount paid to the payee.
-        delivered: The number of tokens that the streams delivered.
-        streams_refused: Number of requests that were rejected outright.
-        streams_cut: Number of requests that were truncated.
+    `spent` went to the payee. The `streams_` fields count requests rejected outright and truncated.
     """
 
     budget: int
@@ -88,8 +83,6 @@ class Outcome:
 
 @dataclass(frozen=True, slots=True)
 class Parties:
-    """The client, payer, payee and unit of the concurrency test."""
-
     client: AsyncClient
     payer: Signer
     payee: Signer
@@ -238,7 +231,6 @@ def _add(table: Table, seed: int, way: str, outcome: Outcome) -> None:
 
 
 def main(arguments: list[str] | None = None) -> int:
-    """Runs the test on a three-node cluster and returns the exit code."""
     parser = argparse.ArgumentParser(
         description="Test that many concurrent streams can share one budget without overspending."
     )

@@ -36,7 +36,6 @@ class Target:
     genesis: bytes
 
     def channel(self, address: str) -> aio.Channel:
-        """Opens a TLS gRPC channel to one node."""
         credentials = grpc.ssl_channel_credentials(self.ca_pem)
         return aio.secure_channel(address, credentials, options=CHANNEL_OPTIONS)
 
@@ -51,7 +50,6 @@ class Leader:
 
     @property
     def address(self) -> str:
-        """The address to try next."""
         return self._hint or self._endpoints[self._attempt % len(self._endpoints)]
 
     def failed(self, hint: wire.LeaderHint | None = None) -> float:
@@ -68,7 +66,6 @@ class Leader:
 
 
 def submit_stream(channel: aio.Channel) -> StreamCall:
-    """Starts a bidirectional SubmitStream call on the channel."""
     call: StreamCall = channel.stream_stream(
         wire.SUBMIT_STREAM_METHOD,
         request_serializer=wire.encode_submit_request,

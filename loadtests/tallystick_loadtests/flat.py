@@ -102,13 +102,8 @@ class RecordFailedError(BenchError):
 class Part:
     """The size of the state after one tenth of the run.
 
-    Attributes:
-        records: Number of records applied so far.
-        log_days: Log time since the first block.
-        rows: Number of state rows, by table.
-        row_count: Total number of state rows.
-        state_bytes: Total size of the rows as hashed for the digest.
-        rss_bytes: Resident memory of this process.
+    `records` and `log_days` count from the start. `rows` is by table, `state_bytes` is their size
+    as hashed for the digest, and `rss_bytes` is this process's.
     """
 
     records: int
@@ -121,8 +116,6 @@ class Part:
 
 @dataclass(frozen=True, slots=True)
 class Flatness:
-    """The state sizes measured during a run, and whether they stopped growing."""
-
     parts: list[Part]
     is_flat: bool
     git_commit: str

@@ -141,7 +141,6 @@ async def measure(home: Path, calls: int) -> Latencies:
 
 
 def main(arguments: list[str] | None = None) -> int:
-    """Runs the benchmark on a three-node cluster and returns the exit code."""
     parser = argparse.ArgumentParser(
         description="Measure how much the gateway adds to the time to first token."
     )

@@ -58,15 +58,10 @@ app = typer.Typer(add_completion=False)
 
 @dataclass(frozen=True, slots=True)
 class Part:
-    """The measurements of one phase of the growth test.
+    """The measurements of the growth test's phase `what`, with `per_s` in completed records.
 
-    Attributes:
-        what: The phase's name.
-        records: Number of records sent.
-        per_s: Records completed per second.
-        longest_pause_ms: The longest gap between two responses.
-        node_mib: Memory of the largest node at the end of the phase.
-        disk_gib: Disk use of node 1 at the end of the phase.
+    The pause is between two responses. `node_mib` is the largest node's memory and `disk_gib` node
+    1's disk use, at the end of the phase.
     """
 
     what: str
@@ -78,8 +73,6 @@ class Part:
 
 
 class Traffic:
-    """Generates the envelopes that open, fund and use many accounts."""
-
     def __init__(self, plan: Plan, accounts: int) -> None:
         self._ledger_id = plan.population.ledger_id
         self._unit: UnitId = plan.unit
@@ -143,8 +136,6 @@ class Traffic:
 
 
 class Load:
-    """Sends messages over one stream and measures each phase."""
-
     def __init__(self, layout: ClusterLayout, client: AsyncClient, screen: Screen) -> None:
         self._layout = layout
         self._client = client

@@ -66,12 +66,9 @@ class WrongHistoryError(BenchError):
 
 @dataclass(frozen=True, slots=True)
 class Timing:
-    """The latencies of one history query, run `ROUNDS` times.
+    """The latencies of one history query, run `ROUNDS` times, and the records it returned.
 
-    Attributes:
-        records: Number of records returned.
-        first_ms: Latency of the first run.
-        median_ms, max_ms: Latencies of the remaining runs.
+    The median and the maximum exclude the first run.
     """
 
     records: int
@@ -82,17 +79,11 @@ class Timing:
 
 @dataclass(frozen=True, slots=True)
 class Figures:
-    """The results of the history benchmark.
+    """The results of the history benchmark, with `pages` by query name.
 
-    Attributes:
-        account_records: Number of records in the busy account's history.
-        ledger_records: Total number of transfers.
-        pages: Timings by query name.
-        walk_s: Time to read the whole history in pages of 1,000.
-        rebuild_s: Startup time of a node without an index, including log replay.
-        restart_s: Startup time of the same node with its index.
-        rebuilt_equals_live: Whether the rebuilt index returned the same history.
-        git_commit: The commit that was measured.
+    `account_records` are the busy account's, and `ledger_records` all transfers. `walk_s` reads the
+    whole history in pages of 1,000. `rebuild_s` is a node's startup without an index, including log
+    replay, and `restart_s` with it.
     """
 
     account_records: int

@@ -44,7 +44,6 @@ class Machine:
 
 
 def file_system_of(directory: Path) -> str:
-    """Returns the type of the file system that contains `directory`."""
     path = directory.resolve()
     best, kind = "", "unknown"
     for line in Path("/proc/mounts").read_text().splitlines():
@@ -80,7 +79,6 @@ def probe(directory: Path, kernel: Kernel, message: bytes, now_ns: int) -> Machi
 
 
 def _per_s(work: Callable[[], object]) -> float:
-    """Returns how many times per second `work` runs, measured over `PROBE_S`."""
     count = 0
     started_s = time.perf_counter()
     while (elapsed_s := time.perf_counter() - started_s) < PROBE_S:
@@ -119,7 +117,6 @@ def processor() -> str:
 
 
 def git_commit() -> str:
-    """Returns the source tree's Git commit, or "unknown"."""
     try:
         done = subprocess.run(
             ["git", "rev-parse", "HEAD"],  # noqa: S607 - whichever git the user has

@@ -121,5 +121,4 @@ def header_digests(envelopes: bytes) -> list[bytes]:
 
 
 def id_of(header: bytes) -> EnvelopeId:
-    """Returns the envelope id in an encoded header."""
     return EnvelopeId(header[_ID])

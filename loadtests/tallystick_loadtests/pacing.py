@@ -26,10 +26,7 @@ CATCH_UP_FACTOR = 1.0
 class Arrears:
     """How many messages of an open-loop run were due, late and never sent.
 
-    Attributes:
-        due: Number of messages that were scheduled.
-        late: Number of those not yet sent when the period ended.
-        unsent: Number of those never sent. Their latencies are missing.
+    Late means not yet sent when the period ended. The latencies of unsent ones are missing.
     """
 
     due: int
@@ -65,19 +62,16 @@ class Pacer:
         return self._interval_s is not None
 
     def start(self) -> None:
-        """Starts the measurement clock."""
         self.started_s = time.perf_counter()
 
     @property
     def elapsed_s(self) -> float:
-        """The seconds since `start`."""
         return time.perf_counter() - self.started_s
 
     async def next(self) -> tuple[int, float] | None:
-        """Waits until the next message is due.
+        """Waits until the next message is due, and returns its index and its latency's start time.
 
-        Returns:
-            The message's index and the time from which its latency counts, or None at the end.
+        Returns None at the end.
         """
         position = self._taken
         if self._limit is not None and position >= self._limit:
@@ -110,7 +104,6 @@ class Pacer:
 
 
 def _due(seconds: float, interval_s: float) -> int:
-    """Returns the number of messages that are scheduled within `seconds`."""
     count = int(seconds / interval_s)
     while count * interval_s < seconds:
         count += 1

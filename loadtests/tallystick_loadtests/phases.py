@@ -36,11 +36,9 @@ class Histogram:
 
     @property
     def count(self) -> int:
-        """The number of observations."""
         return int(self.buckets[-1][1]) if self.buckets else 0
 
     def since(self, before: "Histogram | None") -> "Histogram":
-        """Returns the histogram of the observations made since `before`."""
         if before is None:
             return self
         pairs = zip(self.buckets, before.buckets, strict=True)
@@ -113,7 +111,6 @@ def vouchers_verified(layout: ClusterLayout) -> dict[str, int]:
 
 
 def parse(text: str) -> dict[str, Histogram]:
-    """Parses the phase histograms from Prometheus text format."""
     found = {}
     for family in text_string_to_metric_families(text):
         phase = family.name.removeprefix(_PREFIX).removesuffix(_SUFFIX)

@@ -7,7 +7,6 @@ LINES = (("p50", "#1f6f8b", "median"), ("p99", "#c8553d", "99th percentile"))
 
 
 def plot_sweep(content: dict[str, Any], path: Path) -> None:
-    """Plots the contents of a `sweep-PROFILE.json` file and saves a PNG to `path`."""
     import matplotlib as mpl  # noqa: PLC0415 - takes a second to load, and only sweeps need it
 
     mpl.use("Agg")

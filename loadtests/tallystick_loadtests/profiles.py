@@ -25,8 +25,6 @@ METER_RECORDS: Final = 3
 
 
 class Profile(StrEnum):
-    """A benchmark workload."""
-
     BULK = "bulk"
     PACKED = "packed"
     UNARY = "unary"
@@ -64,7 +62,6 @@ class Shape:
 
     @property
     def supports_open_loop(self) -> bool:
-        """Whether the profile can run at a fixed rate (open loop)."""
         return self.open_window > 0
 
 

@@ -12,13 +12,10 @@ TICK_S = 0.25
 
 
 class Screen:
-    """Prints status lines and progress bars to a console."""
-
     def __init__(self, console: Console) -> None:
         self._console = console
 
     def say(self, text: str) -> None:
-        """Prints a dimmed status line."""
         self._console.print(f"[dim]{text}[/dim]", highlight=False)
 
     @contextmanager

@@ -23,18 +23,12 @@ ROCKS_DIRECTORY = "rocks"
 
 @dataclass(frozen=True, slots=True)
 class Acknowledged:
-    """The envelopes that the cluster acknowledged, by header digest or by id.
-
-    Attributes:
-        digests: Header digests of the pre-signed envelopes.
-        ids: Ids of the envelopes that the SDK created.
-    """
+    """The acknowledged envelopes: pre-signed ones by header digest, the SDK's by id."""
 
     digests: list[bytes] = field(default_factory=list)
     ids: list[EnvelopeId] = field(default_factory=list)
 
     def add(self, outcome: Outcome, messages: list[bytes]) -> None:
-        """Adds the envelopes that were acknowledged in one measurement."""
         self.digests.extend(outcome.digests(messages))
         self.ids.extend(outcome.ids)
 
@@ -44,8 +38,6 @@ class Acknowledged:
 
 @dataclass(frozen=True, slots=True)
 class Stored:
-    """The header digests and ids of all envelopes in a node's log."""
-
     digests: set[bytes] = field(default_factory=set)
     ids: set[EnvelopeId] = field(default_factory=set)
 

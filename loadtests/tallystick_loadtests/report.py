@@ -22,13 +22,10 @@ Phases = dict[str, dict[str, dict[str, float]]]
 
 @dataclass(frozen=True, slots=True)
 class OpenLoop:
-    """The offered rate of an open-loop run and whether it was sustained.
+    """The offered transfers per second of an open-loop run, `reached` if at most 1 % were late.
 
-    Attributes:
-        offered_per_s: The scheduled transfers per second.
-        reached: Whether at most 1 % of the messages were late.
-        late: Number of due messages not yet sent when the period ended.
-        unsent: Number of those never sent. Their latencies are missing.
+    `late` counts due messages not yet sent when the period ended. The latencies of `unsent` ones
+    are missing.
     """
 
     offered_per_s: float
@@ -134,7 +131,6 @@ def make_report(settings: Settings, session: Session, step: Step, machine: Machi
 
 
 def print_report(report: Report, console: Console) -> None:
-    """Prints a report as tables followed by a summary line."""
     table = Table(title=f"{report.profile}, {report.nodes} nodes", show_header=False)
     for name, value in report.as_json().items():
         if name != "phases":
@@ -177,7 +173,6 @@ def _shown(value: object) -> str:
 
 
 def _phase_table(figures: Phases) -> Table:
-    """Builds a table of each phase's latency on each node."""
     table = Table("phase", *figures, title="mean / p99 ms (count) by phase, at each node")
     for phase in PHASES:
         cells = []

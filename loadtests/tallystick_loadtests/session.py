@@ -74,7 +74,6 @@ def start_cluster(directory: Path, *, nodes: int) -> ClusterLayout:
 
 @contextmanager
 def running_cluster(directory: Path, *, nodes: int) -> Iterator[ClusterLayout]:
-    """Runs a new cluster for the duration of the block."""
     layout = start_cluster(directory, nodes=nodes)
     try:
         yield layout
@@ -113,14 +112,9 @@ class Settings:
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """The raw results of one timed measurement.
+    """The raw results of one timed measurement. For `phases`, see phases.py.
 
-    Attributes:
-        outcome: The response counts and latencies.
-        before, after: Resource counters at the start and the end.
-        phases: The nodes' per-phase latencies; see phases.py.
-        arrears: How far the run fell behind its schedule, or None for a closed loop.
-        raw: For the `lone` profile only, the outcome without the SDK.
+    `arrears` is None for a closed loop. `raw` is the outcome without the SDK, for `lone` only.
     """
 
     outcome: Outcome
@@ -184,7 +178,6 @@ class Session:
                 yield cls(layout, profile, plan.population, signers, screen)
 
     def machine(self) -> Machine:
-        """Measures the machine's baseline speeds."""
         with self.screen.phase("measuring the machine"):
             shape = SHAPES[Profile.PACKED]
             plan = plan_population(
@@ -248,7 +241,6 @@ class Session:
             return self.signers.prepare(self.profile, self.population, count, update, first=first)
 
     def _wait_for_prices(self) -> None:
-        """Waits until the rate cards, if any, are in effect."""
         offers = self.population.offers
         if offers is not None:
             with self.screen.phase("waiting for the rate cards to take effect"):

@@ -18,14 +18,12 @@ from tallystick_loadtests.outcome import header_digests
 
 
 def leader_first(layout: ClusterLayout) -> list[str]:
-    """Returns the cluster's client addresses with the leader first."""
     states = [state for state in node_states(layout) if state.status is not None]
     leading = [state.address for state in states if state.status and state.status.role == "leader"]
     return leading + [address for address in layout.endpoints if address not in leading]
 
 
 def target_of(layout: ClusterLayout) -> Target:
-    """Returns the connection details that load drivers need for a cluster."""
     return Target(tuple(leader_first(layout)), layout.ca_pem, layout.genesis)
 
 
@@ -71,7 +69,6 @@ def packed(envelopes: Iterable[bytes]) -> Iterator[bytes]:
 
 
 def apply_plan(kernel: Kernel, plan: Plan) -> None:
-    """Applies a plan's envelopes directly to a kernel."""
     for message in (message for group in plan.groups for message in packed(group)):
         envelopes = len(header_digests(message))
         records = (len(message) - 256 * envelopes) // 128

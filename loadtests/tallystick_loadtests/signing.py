@@ -33,8 +33,6 @@ Job = Callable[[int, Population], list[bytes]]
 
 
 class Signers:
-    """A process pool that signs benchmark messages."""
-
     def __init__(self) -> None:
         # Spawn instead of fork, because this process has gRPC threads.
         self._pool = ProcessPoolExecutor(
@@ -62,15 +60,10 @@ class Signers:
         *,
         first: int = 0,
     ) -> list[bytes]:
-        """Signs `count` messages for a profile.
+        """Signs `count` messages, calling `progress` with the number signed so far.
 
-        Args:
-            profile: The workload. `UNARY`, `CALLERS` and `LONE` get single-transfer messages.
-            population: The parties and their accounts.
-            count: Number of messages.
-            progress: Called with the number of messages signed so far.
-            first: The first message's number. Voucher amounts grow with it, so it must be at least
-                the previous call's `first + count`.
+        `UNARY`, `CALLERS` and `LONE` get single-transfer messages. Voucher amounts grow with the
+        message number, so `first` must be at least the previous call's `first + count`.
         """
         job, jobs = _jobs(profile, count)
         seeds = [int.from_bytes(os.urandom(8), "little") for _ in range(jobs)]

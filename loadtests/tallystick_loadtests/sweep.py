@@ -23,14 +23,10 @@ SHARES: Final = (0.1, 0.25, 0.4, 0.55, 0.7, 0.8, 0.9, 1.0, 1.1)
 
 @dataclass(frozen=True, slots=True)
 class Point:
-    """The throughput, latency and CPU time measured at one offered rate.
+    """The throughput, latency and CPU time by process at one offered rate of transfers.
 
-    Attributes:
-        offered_per_s: The scheduled transfers per second, or None for the closed loop.
-        transfers_per_s: The achieved transfers per second.
-        latency_ms: Message latency, from the scheduled send time.
-        reached: Whether the offered rate was sustained.
-        cpu_s: CPU time by process.
+    `offered_per_s` is None for the closed loop, and `reached` if it was sustained. Latency is per
+    message, from the scheduled send time.
     """
 
     offered_per_s: float | None
@@ -42,17 +38,9 @@ class Point:
 
 @dataclass(frozen=True, slots=True)
 class Sweep:
-    """The results of a rate sweep.
+    """The results of a sweep, in ascending order of rates derived from the `closed` loop.
 
-    Attributes:
-        profile: The workload.
-        nodes: Number of nodes in the cluster.
-        seconds: Duration of each step.
-        closed: The closed-loop result, from which the rates are derived.
-        points: The results in ascending order of rate.
-        lost: Number of acknowledged envelopes not found on disk.
-        machine: The machine's baseline speeds.
-        git_commit: The commit that was measured.
+    `seconds` is per step. `lost` counts acknowledged envelopes not found on disk.
     """
 
     profile: str

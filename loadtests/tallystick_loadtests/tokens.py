@@ -18,13 +18,9 @@ SECONDS_PER_DAY: Final = 86_400
 
 @dataclass(frozen=True, slots=True)
 class Tokens:
-    """A request rate expressed as tokens per day.
+    """A rate of settled requests expressed as tokens per day, at the trace's mean request size.
 
-    Attributes:
-        requests_per_s: Requests settled per second.
-        tokens_per_request: The mean request size in the trace.
-        tokens_per_day: The tokens that this rate settles in a day.
-        ratio: `tokens_per_day` divided by `NATIONAL_TOKENS_PER_DAY`.
+    `ratio` is `tokens_per_day` divided by `NATIONAL_TOKENS_PER_DAY`.
     """
 
     requests_per_s: float
@@ -34,7 +30,6 @@ class Tokens:
 
 
 def mean_request_tokens() -> float:
-    """Returns the mean number of tokens per request in the Azure trace."""
     return fmean(usage.tokens for usage in load_usage(TRACE_ROWS))
 
 

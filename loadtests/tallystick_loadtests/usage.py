@@ -73,7 +73,6 @@ def cpu_seconds(process: psutil.Process) -> float:
 
 
 def rounded_mib(process: psutil.Process) -> float:
-    """Returns a process's resident memory in MiB."""
     return round(process.memory_info().rss / MIB, 1)
 
 
@@ -92,5 +91,4 @@ def directory_bytes(directory: Path) -> int:
 
 
 def growth(after: dict[str, Count], before: dict[str, Count]) -> dict[str, Count]:
-    """Returns the increase of each counter between two snapshots."""
     return {name: round(after[name] - before[name], 2) for name in after}

@@ -10,7 +10,6 @@ from tallystick_node.launch import restart_with_environment
 
 
 def main() -> int:
-    """Runs the node until it is stopped and returns the process exit code."""
     if len(sys.argv) != 2:
         sys.stderr.write("usage: python -m tallystick_node DIRECTORY\n")
         return ExitCode.USAGE

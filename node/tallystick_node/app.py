@@ -175,8 +175,6 @@ def _indexes_reach(store: Store, checkpoint: KernelStatus, chunk_records: int) -
 
 
 class Node:
-    """A ledger node: store, kernel, Raft replica and client services."""
-
     def __init__(
         self,
         config: NodeConfig,
@@ -186,15 +184,7 @@ class Node:
         connections: type[Connections] = Connections,
         database: type[Database] = Database,
     ) -> None:
-        """Creates the node without opening its store or any port.
-
-        Args:
-            config: The node's settings.
-            identity: The node's keys and ids.
-            machine: Provides clocks, randomness and worker threads.
-            connections: The transport to peers.
-            database: The store's database backend.
-        """
+        """Creates the node without opening its store or any port."""
         self.config = config
         self._machine, self._connections, self._rows = machine, connections, database
         self.identity = identity
@@ -557,7 +547,6 @@ class Node:
         return None if leader is None else wire.LeaderHint(leader.raft_id, leader.client_address)
 
     def status(self) -> pb.GetStatusResponse:
-        """Returns the GetStatus response, without the state digest."""
         kernel, raft = self.kernel.status(), self.replica.status()
         hint = self.leader_hint()
         response = pb.GetStatusResponse(

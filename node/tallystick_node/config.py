@@ -164,11 +164,9 @@ class WorkSettings(_Section):
     newcomer_bytes_per_s: int = Field(default=NEWCOMER_BYTES_PER_S, ge=1024)
 
     def threads(self, core_count: int) -> int:
-        """Returns the threads per batch verification on a machine with `core_count` cores."""
         return self.verify_threads or max(1, core_count // self.nodes_per_machine)
 
     def fast_path_threads(self, core_count: int) -> int:
-        """Returns the number of verification threads for the leader's small batches."""
         return self.verify_threads or core_count
 
 

@@ -51,13 +51,10 @@ class Worker:
         self._thread.start()
 
     def put(self, work: Callable[[*What], object], *what: *What, is_small: bool = False) -> None:
-        """Queues a job. Jobs run in order.
+        """Queues the job `work(*what)`. Jobs run in order.
 
-        Args:
-            work: The function to call.
-            what: Its arguments.
-            is_small: Whether the job is cheaper than a thread handoff. If so, it runs inline when
-                the worker is idle. Set it only on the event loop.
+        `is_small` marks a job cheaper than a thread handoff, which runs inline when the worker is
+        idle. Set it only on the event loop.
         """
         if is_small and self._put_count == self._done_count:
             self._run_fast_path(work, what)

@@ -54,11 +54,7 @@ class DraftRulesError(StartRefusedError):
 
 
 class AddressTakenError(StartRefusedError):
-    """A listen address is already in use or is not local to this machine.
-
-    Attributes:
-        address: The configured host:port.
-    """
+    """The configured listen `address` is already in use or is not local to this machine."""
 
     def __init__(self, setting: str, address: str) -> None:
         also = (
@@ -82,8 +78,6 @@ class ReplacedError(StartRefusedError):
 
 
 class RemovedError(StartRefusedError):
-    """The node was removed from the ledger's membership."""
-
     def __init__(self, raft_id: int) -> None:
         super().__init__(
             f"operators have removed node {raft_id} from the ledger; its directory is no longer "
@@ -128,11 +122,7 @@ class ReplicaError(NodeError):
 
 
 class NotLeaderError(ReplicaError):
-    """This node is not the leader.
-
-    Attributes:
-        leader_id: The leader's Raft id, or 0 if unknown.
-    """
+    """This node is not the leader. `leader_id` is the leader's Raft id, or 0 if unknown."""
 
     def __init__(self, leader_id: int) -> None:
         super().__init__(f"not the leader; the leader is {leader_id or 'unknown'}")

@@ -46,11 +46,7 @@ Item = TypeVar("Item")
 
 
 class FairQueue(Generic[Item]):
-    """A deficit round-robin queue that gives each party an equal share of bytes.
-
-    Attributes:
-        size_bytes: The total size of all queued items.
-    """
+    """A deficit round-robin queue that gives each party an equal share of bytes."""
 
     def __init__(self, quantum_bytes: int = FAIR_QUANTUM_BYTES) -> None:
         self._quantum = quantum_bytes
@@ -64,7 +60,6 @@ class FairQueue(Generic[Item]):
         return self._count
 
     def push(self, party: Hashable, item: Item, size_bytes: int) -> None:
-        """Appends an item to the party's queue."""
         queue = self._parties.get(party)
         if queue is None:
             queue = self._parties[party] = deque()
@@ -89,7 +84,6 @@ class FairQueue(Generic[Item]):
         self._credit[party] += size_bytes
 
     def bytes_of(self, party: Hashable) -> int:
-        """Returns the number of bytes that `party` has queued."""
         return self._bytes_of.get(party, 0)
 
     def pop_fitting(self, room_bytes: int) -> tuple[Hashable, Item] | None:
@@ -117,7 +111,6 @@ class FairQueue(Generic[Item]):
         return None
 
     def drain(self) -> list[Item]:
-        """Removes and returns all items."""
         items = [item for queue in self._parties.values() for _, item in queue]
         self._parties.clear()
         self._credit.clear()
@@ -162,11 +155,7 @@ def host_of(connection: str) -> str:
 
 
 class Room:
-    """A capacity that connections and hosts share by dynamic thresholds.
-
-    Attributes:
-        taken: The total amount reserved.
-    """
+    """A capacity that connections and hosts share by dynamic thresholds."""
 
     def __init__(self, size: int, most_of_one: int) -> None:
         self._size = size
@@ -228,7 +217,6 @@ class ConnectionTable:
 
     @property
     def in_flight_bytes(self) -> int:
-        """The total size of the admitted messages that have no response yet."""
         return self._bytes.taken
 
     @property

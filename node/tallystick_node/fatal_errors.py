@@ -17,8 +17,6 @@ from typing import NoReturn
 
 
 class ExitCode(IntEnum):
-    """The exit codes of a node process."""
-
     OK = 0
     USAGE = 2
     """The command line is invalid."""
@@ -31,10 +29,7 @@ class ExitCode(IntEnum):
 def fatal(part: str, error: BaseException | str, code: ExitCode = ExitCode.FATAL) -> NoReturn:
     """Writes one line to stderr and exits immediately, without cleanup.
 
-    Args:
-        part: The component that failed, such as `persist`.
-        error: The cause.
-        code: The process exit code.
+    `part` names the component that failed, such as `persist`.
     """
     why = error if isinstance(error, str) else f"{type(error).__name__}: {error}"
     line = f"tallystick node stops: {part}: {' '.join(why.split())}\n"

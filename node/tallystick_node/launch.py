@@ -123,5 +123,4 @@ def client_connections() -> int:
 
 
 def client_links() -> int:
-    """Returns the maximum number of direct TLS connections from clients."""
     return min(MAX_CLIENT_LINKS, client_connections() // 4)

@@ -41,11 +41,9 @@ class Phase(Collector):
 
     @property
     def count(self) -> int:
-        """The number of observations."""
         return sum(self._counts)
 
     def observe(self, took_s: float) -> None:
-        """Records one duration, in seconds."""
         self._counts[bisect_left(BUCKETS_S, took_s)] += 1
         self._sum_s += took_s
 
@@ -57,8 +55,6 @@ class Phase(Collector):
 
 
 class _SyncedGroups(Collector):
-    """Exports the number of fsyncs as a counter."""
-
     def __init__(self, syncs: Phase) -> None:
         self._syncs = syncs
 

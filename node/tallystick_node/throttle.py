@@ -5,8 +5,6 @@ from collections.abc import Callable
 
 
 class Throttle:
-    """Limits throughput to a number of bytes per second."""
-
     def __init__(
         self, bytes_per_s: float, monotonic_s: Callable[[], float] = time.monotonic
     ) -> None:

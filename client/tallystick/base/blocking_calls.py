@@ -158,5 +158,4 @@ def _each(items: AsyncGenerator[_T, None]) -> Generator[_T, None, None]:
 
 
 async def awaited(awaitable: Awaitable[_T]) -> _T:
-    """Wraps an awaitable in a coroutine."""
     return await awaitable

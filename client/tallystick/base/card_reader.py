@@ -89,7 +89,6 @@ class CardReader:
     async def _quoted(
         self, card: CardId, quote: SignedQuote, signer: Signer | None, deadline_s: float | None
     ) -> ListedCard:
-        """Builds a rate card from a signed quote's price lines."""
         nobody, never = PrincipalId(NO_ID), TimestampNs(0)
         root, count, status = bytes(HASH_BYTES), len(quote.lines), CardStatus.PUBLISHED
         times = (never, never, never, never)

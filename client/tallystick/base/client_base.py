@@ -151,12 +151,10 @@ class ClientCore:
 
     @property
     def ledger_id(self) -> LedgerId:
-        """The ledger's 32-byte ID."""
         return self._connection.ledger_id
 
     @property
     def genesis(self) -> Genesis | None:
-        """The ledger's genesis, or None if the client was given only a ledger ID."""
         return self._connection.genesis
 
     @property

@@ -49,21 +49,12 @@ _Made = TypeVar("_Made")
 class Connection:
     """Holds a client's node pool, signers and caches, and sends its requests.
 
-    Attributes:
-        ledger_id: The 32-byte ledger ID.
-        genesis: The ledger's genesis, if the client was given it.
-        signers: The keys that sign envelopes and reads.
-        pool: The connections to the nodes.
-        ids: Resolves hex IDs and address book names.
-        environment: The clock and source of randomness.
-        ledger_time: A copy of `environment` whose clock is ledger time.
-        valid_for_s: The lifetime of new envelopes.
-        attempt_timeout_s: How long to wait for a response before trying another node.
-        read_deadline_s: The default timeout for reads.
-        kept_cards: The rate card cache.
-        finisher: Completes captures in the background after their callers are cancelled.
-        members: Tracks current and past membership.
-        has_other_drafts: Whether a client subclass overrides `draft`.
+    `genesis` is set only if the client was given it. `ids` resolves hex IDs and address book names.
+    `ledger_time` is a copy of `environment` whose clock is ledger time. `valid_for_s` is the
+    lifetime of new envelopes, and `attempt_timeout_s` the wait before trying another node.
+    `finisher` completes captures in the background after their callers are cancelled. `members`
+    tracks current and past membership. `has_other_drafts` is whether a client subclass overrides
+    `draft`.
     """
 
     def __init__(
@@ -112,7 +103,6 @@ class Connection:
 
     @property
     def witnesses(self) -> Confirmer:
-        """The helper that confirms one node's response with a second node."""
         self._enter_loop()
         return self._witnesses
 
@@ -124,7 +114,6 @@ class Connection:
         return self._queue
 
     def stream(self) -> SubmitStream:
-        """Returns a new stream for submitting envelopes."""
         self._enter_loop()
         return SubmitStream(
             self.pool, self.ledger_time, self.attempt_timeout_s, self._witnesses.judge
@@ -168,7 +157,6 @@ class Connection:
         return TimestampNs(self._ledger_now_ns() + int(seconds * _NS_PER_S))
 
     def within_s(self, deadline_s: float | None) -> float:
-        """Returns `deadline_s`, or the default read deadline if it is None."""
         return self.read_deadline_s if deadline_s is None else deadline_s
 
     def asking(
@@ -228,7 +216,6 @@ class Connection:
     def draft(
         self, signer: Signer | SigningKey | None = None, valid_for_s: float | None = None
     ) -> Draft:
-        """Returns an empty envelope draft."""
         return Draft(
             self.ledger_id,
             self.signers.get(signer),
@@ -311,17 +298,8 @@ class Connection:
 
         If the local clock is behind ledger time, the envelope may arrive already expired. Once
         several nodes confirm that it will never be committed, it is rebuilt with ledger time and
-        resent.
-
-        Args:
-            fill: Adds the records to a draft. May be called twice, with different drafts.
-            signer: Signs the envelope.
-            deadline_s: The timeout for both attempts together.
-            atomic: Whether the records succeed or fail together.
-            valid_for_s: The envelope's lifetime. Defaults to the client's setting.
-
-        Returns:
-            The return value of `fill`, and the receipt.
+        resent. So `fill` may be called twice, with different drafts, and `deadline_s` covers both
+        attempts. Returns the result of `fill`, and the receipt.
         """
         draft, time = self.draft(signer, valid_for_s), TimeLeft(deadline_s)
         made = fill(draft)
@@ -365,15 +343,9 @@ class Connection:
     ) -> list[Receipt]:
         """Submits `count` records in concurrent envelopes of up to 8,190 records each.
 
-        Args:
-            count: The number of records.
-            fill: Adds a slice of the records to a draft. Called when the queue has room.
-            signer: Signs the envelopes.
-            deadline_s: The timeout for each envelope.
-            atomic: Whether each envelope is atomic.
-
-        Returns:
-            One receipt per envelope, even if some records were rejected.
+        `fill` adds a slice of the records to a draft when the queue has room. `deadline_s` and
+        `atomic` apply to each envelope. Returns one receipt per envelope, even if some records were
+        rejected.
         """
         waiting: list[asyncio.Future[Receipt]] = []
 

@@ -24,8 +24,6 @@ _LEAST_PAUSE_S: Final = 0.5
 
 
 class RenewableHold(Protocol):
-    """The interface that `HoldRenewer` needs from a hold."""
-
     id: HoldId
 
     @property
@@ -69,7 +67,6 @@ class HoldRenewer:
             self._wait()
 
     def stop(self) -> None:
-        """Cancels the renewal timer."""
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None

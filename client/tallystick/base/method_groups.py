@@ -21,8 +21,6 @@ _T = TypeVar("_T")
 
 
 class HasGroups(Protocol):
-    """A client that stores its method groups by name."""
-
     _own: dict[str, object]
 
 
@@ -32,12 +30,7 @@ class Group(Generic[_Kind]):
     def __init__(
         self, kind: Callable[..., _Kind], twin: "Callable[[Connection], object] | None" = None
     ) -> None:
-        """Declares a method group of class `kind`.
-
-        Args:
-            kind: The group's class.
-            twin: For a blocking group, the async group that it wraps.
-        """
+        """Declares a method group. For a blocking group, `twin` is the async group it wraps."""
         self._kind = kind
         self._twin = twin
         self.name = ""
@@ -56,7 +49,6 @@ class Group(Generic[_Kind]):
         return cast("_Kind", self._shown)
 
     def make(self, connection: "Connection") -> _Kind:
-        """Creates the method group for a connection."""
         return self._kind(connection if self._twin is None else self._twin(connection))
 
     def is_of(self, client: object) -> bool:
@@ -109,7 +101,6 @@ def replaced_methods(client: type) -> list[tuple[str, str, str]]:
 
 
 def name_methods(owner: type) -> None:
-    """Renames a class's wrapped methods to match their attribute names."""
     for name, method in vars(owner).items():
         if inspect.isfunction(method) and hasattr(method, "__wrapped__"):
             method.__name__, method.__qualname__ = name, f"{owner.__qualname__}.{name}"

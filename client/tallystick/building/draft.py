@@ -34,8 +34,6 @@ _R = TypeVar("_R")
 
 
 class Encodable(Protocol):
-    """A record that can be added to a draft."""
-
     @property
     def nonce_bytes(self) -> int:
         """The number of random bytes that `encode` needs."""
@@ -67,14 +65,7 @@ class Draft:
     def __init__(
         self, ledger_id: LedgerId, signer: Signer, valid_for_s: float, surroundings: Environment
     ) -> None:
-        """Creates an empty draft with a new envelope ID.
-
-        Args:
-            ledger_id: The ID of the target ledger.
-            signer: The signer of the envelope.
-            valid_for_s: The envelope's lifetime, in seconds from now.
-            surroundings: The clock and source of randomness.
-        """
+        """Creates an empty draft with a new envelope ID, valid for `valid_for_s` from now."""
         self.ledger_id = ledger_id
         self.signer = signer
         self._random_bytes = surroundings.random_bytes

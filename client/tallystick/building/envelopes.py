@@ -46,7 +46,6 @@ class Stored:
 
     @property
     def size_bytes(self) -> int:
-        """The size of the envelope, in bytes."""
         return len(self.envelope)
 
     @classmethod
@@ -76,7 +75,6 @@ class Stored:
 
     @property
     def signer(self) -> PublicKey:
-        """The signer's 32-byte public key, from the envelope's header."""
         return PublicKey(self.envelope[_SIGNER])
 
 
@@ -84,14 +82,9 @@ class Stored:
 class Unsigned:
     """An envelope whose signing is deferred so that it can be batched.
 
-    Attributes:
-        wanted: The key and the content to sign. The records are dropped after signing.
-        principal: The signing key's principal.
-        record_count: The number of records, including CONT records.
-        signed: The encoded envelope, once it is signed.
-        envelope_id: The 16-byte ID from the header.
-        valid_until_ns: The log time after which the envelope can no longer be committed.
-        size_bytes: The size of the signed envelope.
+    `wanted` holds the key and the content to sign. After signing, its records are dropped and
+    `signed` holds the encoded envelope. `size_bytes` is the signed size, `record_count` includes
+    CONT records, and `valid_until_ns` is in log time.
     """
 
     wanted: Wanted

@@ -18,8 +18,6 @@ _U128_BYTES: Final = 16
 
 
 class FastPathTransfer(bytes):
-    """An encoded TRANSFER record that lacks only its nonce."""
-
     __slots__ = ()
     nonce_bytes = NONCE_BYTES
 

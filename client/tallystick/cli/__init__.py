@@ -59,7 +59,6 @@ def root(
 
 
 def main() -> None:
-    """Runs the CLI and maps expected errors to a message and an exit code."""
     if isinstance(sys.stdout, io.TextIOWrapper):
         # escape characters that the terminal cannot encode
         sys.stdout.reconfigure(errors="backslashreplace")

@@ -36,7 +36,6 @@ _OLD_NAMES: Final = {"order": "proposal"}
 
 
 def _own(place: str, help_text: str) -> Entry:
-    """Returns the table entry for a command defined in this package."""
     return Entry(f"{__package__}.commands.{place}", help_text)
 
 
@@ -129,7 +128,6 @@ OWN: Final[Panels] = {
 
 @cache
 def panels() -> Panels:
-    """Returns the commands of all installed packages, grouped by help panel."""
     brought: list[Panels] = [OWN]
     for package in _OPTIONAL_PACKAGES:
         with suppress(ModuleNotFoundError):
@@ -143,7 +141,6 @@ def panels() -> Panels:
 
 @cache
 def entries() -> Mapping[str, Entry]:
-    """Returns all top-level commands by name."""
     return {name: entry for panel in panels().values() for name, entry in panel.items()}
 
 

@@ -216,9 +216,6 @@ class RemoteAddressBook:
 def known_histories(where: AddressBook | Path) -> dict[str, History]:
     """Returns the longest known membership history of each remote ledger, by name.
 
-    Args:
-        where: An address book, or the profile directory that contains it.
-
     Raises:
         ConfigurationError: An introduction file is corrupt.
     """
@@ -233,7 +230,6 @@ def known_histories(where: AddressBook | Path) -> dict[str, History]:
 
 
 def share_id_prefix(one: LedgerId, other: LedgerId) -> bool:
-    """Whether two ledger IDs share the prefix that a payment destination stores."""
     return one[:_NAMING_BYTES] == other[:_NAMING_BYTES]
 
 

@@ -66,12 +66,10 @@ class Introduction:
 
     @property
     def genesis(self) -> Genesis:
-        """The genesis of the account's ledger."""
         return self.history.genesis
 
     @property
     def ledger_id(self) -> LedgerId:
-        """The ID of the account's ledger."""
         return self.genesis.ledger_id
 
     @property

@@ -80,7 +80,6 @@ class RouteOffer:
     valid_until_ns: int
 
     def __post_init__(self) -> None:
-        """Raises InvalidArgument if a field is out of range."""
         build(self._check)
 
     def converted(self, amount: int) -> int:

@@ -41,9 +41,7 @@ from tallystick_ledger.signing.keys import SigningKey
 class Outcomes:
     """Waits for cross-ledger payments to finish and collects their proofs.
 
-    Attributes:
-        loop: The event loop that this object is bound to.
-        agents: The client for requests to relayers.
+    It is bound to one event loop. `agents` is the client for requests to relayers.
     """
 
     def __init__(self, connection: Connection, known: RemoteAddressBook) -> None:

@@ -47,7 +47,6 @@ class Route:
 
     @property
     def arrival_ms(self) -> int:
-        """The relayer's estimate of the delivery time, in milliseconds."""
         return self.offer.arrival_ms
 
 

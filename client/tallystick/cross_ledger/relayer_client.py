@@ -50,10 +50,8 @@ class RelayerClient:
     async def offers(self, agent: Introduction, since_s: float | None) -> list[RouteOffer] | str:
         """Returns a relayer's offers, or the reason they could not be fetched.
 
-        Args:
-            agent: The relayer to query.
-            since_s: The event loop time of the oldest acceptable response, or None for any recent
-                one.
+        `since_s` is the event loop time of the oldest acceptable response, or None for any recent
+        one.
         """
         key = agent.url, agent.key
         heard = self._heard.get(key)
@@ -148,5 +146,4 @@ def _verify(receipt: SignedReceipt, history: History) -> None:
 
 
 def _shown(cause: object) -> str:
-    """Truncates and escapes untrusted text for display in a terminal."""
     return for_terminal(str(cause)[:_SHOWN_CHARACTERS])

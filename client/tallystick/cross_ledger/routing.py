@@ -12,8 +12,6 @@ from tallystick_ledger.limits import MAX_AMOUNT
 
 @dataclass(frozen=True, slots=True)
 class RouteRequest:
-    """A payer's requirements for a cross-ledger payment."""
-
     name: str
     payee: Introduction
     amount: int
@@ -70,7 +68,6 @@ def order(route: Route) -> tuple[int, int, int, float]:
 
 
 def writer(party: Introduction) -> Callable[[int], str]:
-    """Returns a function that formats amounts in the party's unit."""
     return lambda steps: format_amount(steps, party.symbol, party.exponent)
 
 

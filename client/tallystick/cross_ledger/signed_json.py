@@ -18,7 +18,6 @@ _DIGITS: Final = frozenset("0123456789abcdef")
 
 
 def sign_text(kind: str, content: Mapping[str, object], key: SigningKey) -> str:
-    """Returns `content` as a signed JSON document in the format `kind`."""
     whole = {"format": kind, **content}
     return json.dumps(whole | {"signature": key.sign(_message(whole)).hex()}, indent=1) + "\n"
 
@@ -36,7 +35,6 @@ def parse_text(kind: str, text: str, names: Collection[str]) -> dict[str, Any]:
 
 
 def require_signature(content: Mapping[str, object], key: bytes) -> None:
-    """Raises FieldError unless `key` signed the document."""
     signature = bytes_of("signature", content["signature"], SIGNATURE_BYTES)
     signed = {name: value for name, value in content.items() if name != "signature"}
     if not is_valid_signature(key, _message(signed), signature):

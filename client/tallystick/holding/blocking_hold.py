@@ -19,12 +19,10 @@ class BlockingHold(Blocking[Hold]):
     """An open hold, for use with the blocking client. See `Hold`."""
 
     def __init__(self, hold: Hold) -> None:
-        """Wraps an async hold."""
         super().__init__(hold)
 
     @property
     def id(self) -> HoldId:
-        """The hold's 16-byte ID."""
         return self._twin.id
 
     @property

@@ -63,7 +63,6 @@ def mandated(terms: CardTerms | None, mandate: MandateId) -> CardTerms:
 
 
 def tariff_of(terms: CardTerms | TermsRow, since_ns: TimestampNs) -> HoldPricing:
-    """Converts a hold's terms to a `HoldPricing`."""
     return HoldPricing(
         terms.card,
         terms.model,

@@ -57,8 +57,6 @@ class _Reading:
 
 @dataclass(frozen=True, slots=True)
 class _Bill:
-    """Usage and its price."""
-
     usage: ServedUsage
     amount: int
 
@@ -336,7 +334,6 @@ class Hold:
 
     @property
     def _is_capped(self) -> bool:
-        """Whether the hold's terms cap charges at the reserved amount."""
         return self._tariff is not None and self._tariff.overrun is Overrun.CAP
 
     async def _reserve_for(self, amount: int) -> None:
@@ -364,7 +361,6 @@ class Hold:
             self._upkeep.keep()
 
     def left_s(self) -> float:
-        """Returns the number of seconds until the hold expires."""
         return (self.expires_at_ns - self._connection.time_in(0)) / _NS_PER_S
 
     async def prolong(self) -> None:
@@ -533,13 +529,11 @@ class Reservation:
         opened: Callable[[], Coroutine[Any, Any, Hold]],
         finisher: BackgroundTasks | None = None,
     ) -> None:
-        """Wraps a function that places the hold."""
         self._opened = opened
         self._finisher = BackgroundTasks() if finisher is None else finisher
         self._hold: Hold | None = None
 
     def __await__(self) -> Generator[Any, None, Hold]:
-        """Places the hold and returns it."""
         return self._open().__await__()
 
     async def __aenter__(self) -> Hold:

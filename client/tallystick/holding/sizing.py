@@ -76,7 +76,6 @@ class PastCaptures:
             self._past.popitem(last=False)
 
     def count(self, payee: AccountId, label: str) -> int:
-        """Returns the number of amounts stored for a payee and label."""
         past = self._past.get((payee, label))
         return 0 if past is None else len(past.ordered)
 
@@ -113,7 +112,6 @@ class WorstCase:
     """A sizing strategy that reserves the maximum possible cost up front."""
 
     def first(self, payee: AccountId, ceiling: int) -> int:
-        """Returns `ceiling`."""
         del payee
         return ceiling
 
@@ -195,5 +193,4 @@ class RollingP95:
         return min(-(-missing // size) * size, ceiling - pinned)
 
     def learn(self, payee: AccountId, amount: int) -> None:
-        """Records the final cost of a completed request."""
         self._past.add(payee, self._label, amount)

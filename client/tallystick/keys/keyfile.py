@@ -61,7 +61,6 @@ class Signer:
 
     @property
     def public_key(self) -> PublicKey:
-        """The signer's 32-byte public key."""
         return self.key.public_key
 
 
@@ -145,13 +144,7 @@ class KeyFile:
 
 
 def new_key_file(seed: bytes, name: str = "", principal: PrincipalId | None = None) -> KeyFile:
-    """Creates a `KeyFile` in memory from a 32-byte seed.
-
-    Args:
-        seed: 32 random bytes.
-        name: A display name.
-        principal: The key's owner, if known.
-    """
+    """Creates a `KeyFile` in memory from a seed of 32 random bytes."""
     return KeyFile(SigningKey(seed), principal, name)
 
 
@@ -180,13 +173,8 @@ def existing_or_new(
 def write_key_file(path: Path | str, key_file: KeyFile, *, replace: bool = False) -> None:
     """Atomically writes a key file that only its owner can read.
 
-    Args:
-        path: Where to write the file.
-        key_file: The contents to write.
-        replace: Whether to overwrite an existing file.
-
     Raises:
-        ConfigurationError: The file already exists or cannot be written.
+        ConfigurationError: The file already exists and `replace` is false, or it cannot be written.
     """
     path = Path(path)
     try:

@@ -97,11 +97,9 @@ class Signers:
             self._default = self.get(Signer(key, old.principal, old.name))
 
     def principal_of(self, public_key: PublicKey) -> PrincipalId | None:
-        """Returns the principal of a known key, or None."""
         return self._principals.get(public_key)
 
     def key_of(self, public_key: PublicKey) -> SigningKey | None:
-        """Returns the signing key for a known public key, or None."""
         return self._by_public_key.get(public_key)
 
     def principal_to_read(self, signer: Signer | SigningKey | None) -> PrincipalId:
@@ -123,11 +121,7 @@ class Signers:
     def key_to_read(
         self, signer: Signer | SigningKey | None, principal: PrincipalId | None = None
     ) -> SigningKey:
-        """Returns the key that signs a read request.
-
-        Args:
-            signer: The signer that the caller passed, if any.
-            principal: The owner of the objects to read, if known.
+        """Returns the key that signs a read request. `principal` owns the objects to read.
 
         Raises:
             ConfigurationError: No key is available.

@@ -23,13 +23,9 @@ _Signed = TypeVar("_Signed", SignedQuote, SignedExchange)
 
 @dataclass(frozen=True, slots=True)
 class SignedOffer(Generic[_Signed]):
-    """A signed quote together with the ID of the ledger that it is valid on.
+    """A signed quote together with the 32-byte ID of the ledger that it is valid on.
 
-    The constructor validates the fields, but not the signature.
-
-    Attributes:
-        ledger_id: The 32-byte ledger ID.
-        signed: The signed content that records embed.
+    Records embed `signed`. The constructor validates the fields, but not the signature.
     """
 
     _MAGIC: ClassVar[bytes]
@@ -57,12 +53,10 @@ class SignedOffer(Generic[_Signed]):
             raise InvalidQuote(f"The key {signed.key.hex()} did not sign this quote.")
 
     def encode(self) -> bytes:
-        """Returns the quote's binary encoding."""
         head = _HEAD.pack(self._MAGIC, FORMAT_VERSION, 0, self.ledger_id)
         return head + self.signed.body + self.signed.signature
 
     def hex(self) -> str:
-        """Returns the quote's encoding as a hex string."""
         return self.encode().hex()
 
     @classmethod
@@ -100,7 +94,6 @@ class SignedOffer(Generic[_Signed]):
 
     @classmethod
     def _sign(cls, maker: Signer | SigningKey, ledger_id: LedgerId, *fields: object) -> Self:
-        """Builds a quote from `fields` and signs it with the maker's key."""
         key = maker.key if isinstance(maker, Signer) else maker
         make = partial(cls._SIGNED, key.public_key, *fields)
         signature = key.sign(build(make, _NO_SIGNATURE).message(ledger_id))

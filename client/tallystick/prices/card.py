@@ -81,7 +81,6 @@ class Card:
     _digest: list[bytes] = field(init=False, repr=False, compare=False, default_factory=list)
 
     def __post_init__(self) -> None:
-        """Validates the card and builds its lookup index."""
         for name in (self.provider, self.unit):
             if not is_name(name):
                 raise LineRefused(LineReason.NAME, repr(name))
@@ -108,7 +107,6 @@ class Card:
         return self._models
 
     def lines_of(self, model: str) -> tuple[PriceLine, ...]:
-        """Returns the price lines of one model."""
         return tuple(line for line in self.lines if line.model == model)
 
     def documented_parts(self, model: str) -> tuple[PriceLine, ...]:

@@ -62,7 +62,6 @@ class PriceCatalog:
 
     @property
     def providers(self) -> tuple[str, ...]:
-        """The names of the providers in the catalog."""
         return tuple(dict.fromkeys(card.provider for card in self.cards))
 
     def card(self, provider: str, at_ns: int, unit: str = "USD") -> Card:
@@ -163,7 +162,6 @@ class PriceCatalog:
                     yield Offer(provider, model, charge)
 
     def items_of(self, found: Found) -> tuple[Item, ...]:
-        """Returns the import report's items about one model."""
         entries = {found.model, f"{found.provider} {found.model}"}
         return tuple(item for item in self.report.items if item.entry in entries)
 

@@ -23,8 +23,6 @@ class PriceError(TallystickError):
 
 
 class UnpricedReason(Enum):
-    """The reason that a usage has no price."""
-
     NO_LINE = "no price line matches this model, meter, tier and region"
     NOT_NOW = "no price line covers this time and input length"
     SAME_AS = "its SAME_AS line refers to a meter that has no price of its own"
@@ -68,8 +66,6 @@ class UnknownModel(PriceError):  # noqa: N818 - a public name
 
 
 class LineReason(Enum):
-    """The reason that a price line is invalid."""
-
     NAME = "a name is empty, too long or contains control characters"
     PRICE_RANGE = "the price is not an unsigned 64-bit integer"
     ZERO_WITHOUT_FREE = "the price is zero but the line is not marked FREE"
@@ -93,8 +89,6 @@ class LineRefused(PriceError):  # noqa: N818 - a public name
 
 
 class UsageReason(Enum):
-    """The reason that a response's usage cannot be read."""
-
     NO_USAGE = "the response has no usage object"
     UNKNOWN_SHAPE = "the usage format is not recognised"
     NO_INPUT_COUNT = "the input count is missing"

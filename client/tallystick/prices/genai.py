@@ -80,13 +80,7 @@ def meter_of(what: str) -> Meter | None:
 
 @dataclass(frozen=True, slots=True)
 class Alternative:
-    """One set of a model's prices, with the date and hours in which it applies.
-
-    Attributes:
-        prices: The price object.
-        from_ns: The earliest time at which the prices apply.
-        week: The minutes of the week in which they apply.
-    """
+    """One set of a model's prices, which applies from `from_ns` in the minutes of `week`."""
 
     prices: Mapping[str, Json]
     from_ns: int = 0
@@ -94,19 +88,13 @@ class Alternative:
 
 
 class ConditionUnreadable(ValueError):  # noqa: N818 - a public name
-    """A conditional price in a genai-prices catalog is malformed."""
-
     def __init__(self, reason: Reason) -> None:
         super().__init__(reason.value)
         self.reason = reason
 
 
 def import_genai(data: bytes, policy: ImportPolicy | None = None) -> PriceCatalog:
-    """Parses a genai-prices JSON file into a price catalog.
-
-    Args:
-        data: The uncompressed JSON file.
-        policy: The repairs and additions to allow. Default: none.
+    """Parses an uncompressed genai-prices JSON file. By default, nothing is repaired or added.
 
     Raises:
         BookUnreadable: The data is not a genai-prices catalog.
@@ -298,7 +286,6 @@ def _alternatives(value: Json) -> Iterator[Alternative]:
 
 
 def _date_ns(value: Json) -> int:
-    """Parses an ISO date as midnight UTC, in nanoseconds since the epoch."""
     try:
         days = date.fromisoformat(value if isinstance(value, str) else "").toordinal() - _UNIX_EPOCH
     except ValueError as error:

@@ -56,17 +56,9 @@ class ImportPolicy:
 class Draft:
     """A price read from a catalog, before validation turns it into price lines.
 
-    Attributes:
-        what: The entry field that the price came from.
-        literal: The number as written in the file.
-        meter: The meter that is priced.
-        price: Nano-units per million, possibly 0. None if the price was rejected.
-        unit: The currency or other unit of account.
-        tier: The service tier.
-        above: The input length above which the price applies.
-        week: The minutes of the week in which the price applies.
-        region: The region, or ANY.
-        at_least: The minimum quantity billed per request.
+    `what` is the entry's field and `literal` the number as written. `price` is in nano-units per
+    million, possibly 0, or None if rejected. It applies above the input length `above`, in `region`
+    (or ANY). `at_least` is the minimum quantity billed per request.
     """
 
     what: str
@@ -96,7 +88,6 @@ class Reader:
         self._gaps: set[tuple[str, Meter, str]] = set()
 
     def refuse(self, reason: Reason, entry: str, what: str = "", literal: object = "") -> None:
-        """Records a rejected entry or price in the report."""
         self.report.note(Action.REFUSED, reason, entry, what, literal)
 
     def refuses_currency(self, entry: str, *places: Json) -> bool:
@@ -109,13 +100,9 @@ class Reader:
         return False
 
     def price(self, entry: str, what: str, value: Json, power: int) -> int | None:
-        """Converts a catalog number to nano-units per million, or returns None if invalid.
+        """Returns `value` times 10**power as nano-units per million, or None if invalid.
 
-        Args:
-            entry: The entry's name, for the report.
-            what: The field's name, for the report.
-            value: The field's value.
-            power: The power of ten that converts the value to nano-units per million.
+        `entry` and `what` name the entry and field for the report.
         """
         number = parse_number(value)
         if number is None:
@@ -147,11 +134,8 @@ class Reader:
     ) -> dict[str, list[PriceLine]]:
         """Validates a model's draft prices and returns its price lines by unit.
 
-        Args:
-            entry: The entry's name, for the report.
-            model: The model name to put in the lines.
-            drafts: The entry's drafts, with at most one per slot, band and window.
-            talks: Whether the model generates text. If so, output cheaper than input is flagged.
+        `drafts` has at most one per slot, band and window. If the model generates text (`talks`),
+        output cheaper than input is flagged. `entry` is the name for the report.
         """
         read = self._without_repeated_parts(entry, list(drafts))
         self._flag(entry, read, talks=talks and entry in self._priced)

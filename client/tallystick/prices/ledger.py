@@ -108,13 +108,9 @@ def parts_of(card: Card, models: Iterable[str], limit: int) -> list[list[str]]:
 
 
 def at_rate(card: Card, unit: str, rate: str, exponent: int = BOOK_EXPONENT) -> Card:
-    """Converts a card's prices to another unit at an exchange rate, rounding half up.
+    """Converts a card's prices to another unit, rounding half up to `exponent` decimals.
 
-    Args:
-        card: A card from a price catalog.
-        unit: The symbol of the target unit.
-        rate: The amount of the target unit per unit of the card, such as `0.92`.
-        exponent: The target unit's decimals, to which prices are rounded.
+    `rate` is the amount of `unit` (a symbol) per unit of the card, such as `0.92`.
 
     Raises:
         InvalidArgument: The rate is not positive, or rounds a price to zero.

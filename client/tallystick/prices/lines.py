@@ -127,7 +127,6 @@ class PriceLine:
 
 
 def is_name(text: str) -> bool:
-    """Returns whether `text` is a valid provider, model, tier or region name."""
     return (
         text != ANY
         and 0 < len(text.encode("utf-8", "surrogatepass")) <= MAX_NAME_BYTES

@@ -60,11 +60,7 @@ Entry = Mapping[str, Json]
 
 
 def import_litellm(data: bytes, policy: ImportPolicy | None = None) -> PriceCatalog:
-    """Parses a LiteLLM price file into a price catalog.
-
-    Args:
-        data: The uncompressed JSON file.
-        policy: The repairs and additions to allow. Default: none.
+    """Parses an uncompressed LiteLLM JSON file. By default, nothing is repaired or added.
 
     Raises:
         BookUnreadable: The data is not a LiteLLM catalog.
@@ -94,7 +90,6 @@ def import_litellm(data: bytes, policy: ImportPolicy | None = None) -> PriceCata
 
 
 def _count_token_prices(report: ImportReport, entry: Json) -> None:
-    """Adds an entry's token prices to the report's total and exact counts."""
     if isinstance(entry, list):
         for each in entry:
             _count_token_prices(report, each)
@@ -110,8 +105,6 @@ def _count_token_prices(report: ImportReport, entry: Json) -> None:
 
 
 class _Importer:
-    """Converts LiteLLM model entries to price lines."""
-
     def __init__(self, reader: Reader) -> None:
         self.reader = reader
         self._report = reader.report
@@ -160,7 +153,6 @@ class _Importer:
         yield from off_peak
 
     def _field(self, name: str, what: str, value: Json, mode: str) -> Iterator[Draft]:
-        """Yields the draft prices in one field of an entry."""
         if what == "tiered_pricing":
             yield from self._ranges(name, value, mode)
         elif what == "search_context_cost_per_query":

@@ -102,12 +102,10 @@ class Field:
 
 
 def is_price(name: str) -> bool:
-    """Returns whether a field name looks like a price or a price multiplier."""
     return _PRICE_LIKE.fullmatch(name.lower()) is not None
 
 
 def is_token_price(name: str) -> bool:
-    """Returns whether a field name denotes a per-token price."""
     return "token" in name and "cost" in name and "per_1k" not in name
 
 

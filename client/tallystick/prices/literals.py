@@ -56,7 +56,6 @@ class Exact:
         return None if rest else whole
 
     def scaled_half_up(self, power: int) -> int:
-        """Returns the number times 10**power, rounded half up to an integer."""
         shift = self.exponent + power
         if shift >= 0:
             return self.digits * power_of_ten(shift)

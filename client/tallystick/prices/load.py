@@ -48,12 +48,9 @@ def bundled_book(which: Bundled, policy: ImportPolicy | None = None) -> PriceCat
 def open_book(
     path: Path, policy: ImportPolicy | None = None, seller: Seller | None = None
 ) -> PriceCatalog:
-    """Loads a price catalog from a file, which may be gzip-compressed.
+    """Loads a LiteLLM or genai-prices JSON file, or a CSV or TOML table, possibly gzipped.
 
-    Args:
-        path: A LiteLLM or genai-prices JSON file, or a CSV or TOML price table.
-        policy: The repairs and additions to allow. Default: none.
-        seller: The provider and default unit, for a price table.
+    By default, nothing is repaired or added. `seller` applies to a price table.
 
     Raises:
         BookUnreadable: The file is missing, invalid or too large.
@@ -69,12 +66,9 @@ def open_book(
 def import_book(
     content: bytes, policy: ImportPolicy | None = None, seller: Seller | None = None
 ) -> PriceCatalog:
-    """Parses a LiteLLM, genai-prices, CSV or TOML catalog, detecting the format.
+    """Parses an uncompressed LiteLLM, genai-prices, CSV or TOML catalog, detecting the format.
 
-    Args:
-        content: The uncompressed file contents.
-        policy: The repairs and additions to allow. Default: none.
-        seller: The provider and default unit, for a price table.
+    By default, nothing is repaired or added. `seller` applies to a price table.
 
     Raises:
         BookUnreadable: The content is not a valid price catalog.

@@ -46,12 +46,10 @@ class RuleUnreadable(ValueError):  # noqa: N818 - a public name
 
 @dataclass(frozen=True, slots=True)
 class Rule:
-    """A condition on a model name: a text match, or an and/or of other rules.
+    """A condition on a model name: a text match, or an and/or of the rules in `parts`.
 
-    Attributes:
-        kind: `equals`, `starts_with`, `ends_with`, `contains`, `regex`, `or` or `and`.
-        text: The lowercase text to compare with, or the unmodified regex pattern.
-        parts: The operands of `or` and `and`.
+    `kind` is `equals`, `starts_with`, `ends_with`, `contains`, `regex`, `or` or `and`. `text` is
+    lowercase, except for a regex.
     """
 
     kind: str
@@ -64,7 +62,6 @@ class Rule:
         return is_equal or any(part.names(name) for part in self.parts)
 
     def matches(self, name: str) -> bool:
-        """Returns whether a lowercase model name satisfies the rule."""
         if self.kind == "or":
             return any(part.matches(name) for part in self.parts)
         if self.kind == "and":
@@ -83,18 +80,12 @@ _LEAVES: Final[dict[str, Callable[[str, str], bool]]] = {
 
 @dataclass(frozen=True, slots=True)
 class ModelRules:
-    """One provider's model matching rules and fallback providers.
-
-    Attributes:
-        models: Pairs of rule and model, tried in order.
-        fallbacks: The providers to try next. Their own fallbacks are not followed.
-    """
+    """One provider's rules, tried in order, and fallbacks, whose own fallbacks are not followed."""
 
     models: tuple[tuple[Rule, str], ...]
     fallbacks: tuple[str, ...] = ()
 
     def find(self, name: str) -> str | None:
-        """Returns the model of the first rule that matches `name`, or None."""
         if len(name) > MAX_MODEL_CHARACTERS:
             return None
         lowered = name.lower()

@@ -80,7 +80,6 @@ class Meter(IntEnum):
 
     @property
     def group(self) -> "Group":
-        """The group that the meter belongs to."""
         return Group(self >> 8)
 
 
@@ -96,8 +95,6 @@ class Group(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class MeterInfo:
-    """A meter's unit of measure and its description."""
-
     unit: str
     meaning: str
 

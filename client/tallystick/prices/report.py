@@ -11,8 +11,6 @@ from enum import Enum
 
 
 class Action(Enum):
-    """The action that an import took on an entry or price."""
-
     REFUSED = "refused"
     REPAIRED = "repaired"
     ADDED = "added"
@@ -92,7 +90,6 @@ class Item:
     became: str = ""
 
     def as_json(self) -> dict[str, str]:
-        """Returns the item as JSON data."""
         return {
             "action": self.action.value,
             "reason": self.reason.name,
@@ -138,11 +135,9 @@ class ImportReport:
         literal: object = "",
         became: object = "",
     ) -> None:
-        """Adds an item to the report."""
         self.items.append(Item(action, reason, entry, what, str(literal), str(became)))
 
     def counts(self, actions: Iterable[Action] = tuple(Action)) -> dict[str, dict[str, int]]:
-        """Returns the number of items for each action and reason."""
         counted: dict[str, dict[str, int]] = {}
         for action in actions:
             tally = Counter(item.reason.name for item in self.items if item.action is action)
@@ -151,7 +146,6 @@ class ImportReport:
         return counted
 
     def summary(self) -> str:
-        """Returns a one-line summary of the import."""
         parts = [
             f"{self.lines:,} lines in {self.cards:,} cards for {self.models:,} models",
             f"token prices {self.token_prices:,}, exact {self.exact_token_prices:,}",
@@ -162,7 +156,6 @@ class ImportReport:
         return "; ".join(parts)
 
     def as_json(self) -> dict[str, object]:
-        """Returns the totals and all items as JSON data."""
         return {**self.totals(), "items": [item.as_json() for item in self.items]}
 
     def totals(self) -> dict[str, object]:

@@ -108,12 +108,8 @@ class _Label:
 class _Row:
     """One model's row in a price table.
 
-    Attributes:
-        model: The model name.
-        cells: The text of each meter's price.
-        complain: Builds an error from a heading (or "") and a message.
-        headings: The heading of each meter's price.
-        labels: The row's notes and unit cells.
+    `complain` builds an error from a heading (or "") and a message. `labels` are the row's notes
+    and unit cells.
     """
 
     model: str
@@ -137,9 +133,8 @@ class _Price:
 class _Table:
     """A parsed price table, before its units are resolved.
 
-    Attributes:
-        has_commas: Whether the table appears to use decimal commas.
-        labels: The titles, footnotes and comments.
+    `has_commas` means it appears to use decimal commas. `labels` are titles, footnotes and
+    comments.
     """
 
     has_commas: bool = False
@@ -347,7 +342,6 @@ def _lines(model: str, drafts: list[Draft]) -> Iterator[PriceLine]:
 
 
 def _is_toml(text: str) -> bool:
-    """Returns whether the first non-comment line looks like TOML."""
     lines = (line.strip() for line in text.split("\n"))
     first = next((line for line in lines if line and not line.startswith("#")), "")
     return bool(re.match(r"""\[["'\w][^\[{]*\]\s*(#.*)?$|[\w"'.-]+\s*=\s*[^,;|\s]""", first))
@@ -469,7 +463,6 @@ def _is_unit_row(row: Sequence[str]) -> bool:
 
 
 def _is_footnote(row: Sequence[str]) -> bool:
-    """Returns whether a trailing row is a footnote rather than a model."""
     cells = [cell for cell in row if cell]
     if len(cells) > 1:
         return False

@@ -17,8 +17,6 @@ from tallystick_ledger.config.documents import did_you_mean
 
 
 class Role(Enum):
-    """The role of a column in a price table."""
-
     MODEL = auto()
     PRICE = auto()
     UNIT = auto()
@@ -91,14 +89,9 @@ _UNIT_HEADING: Final = re.compile(r"(?i)unit|currency|^per\b|[单單]位|币种"
 
 @dataclass(frozen=True, slots=True)
 class Heading:
-    """A parsed column heading.
+    """A parsed column heading, with `text` as written in the file.
 
-    Attributes:
-        text: The heading as written in the file.
-        role: The column's role.
-        units: The scale and currency in the heading.
-        meter: The meter of a PRICE column.
-        rank: The precedence of a MODEL column. The lowest rank is used.
+    `meter` is for a PRICE column. Of the MODEL columns, the one with the lowest `rank` is used.
     """
 
     text: str
@@ -121,7 +114,6 @@ class Heading:
 
 
 def parse_heading(text: str) -> Heading:
-    """Determines the role, meter and units of a CSV heading or a TOML key."""
     units = label_units(text)
     words = frozenset(_words(units.rest))
     if words not in _PRICES:

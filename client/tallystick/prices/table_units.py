@@ -105,14 +105,10 @@ _FILLER: Final = re.compile(
 
 @dataclass(frozen=True, slots=True)
 class Units:
-    """The scales and currencies found in a piece of text.
+    """The scales and currencies found in a piece of text, and the `rest` of it.
 
-    Attributes:
-        scales: The declared numbers of tokens per price. 0 means a unit other than tokens.
-        currencies: The declared currencies.
-        mentioned_scales: Scales that may or may not apply to the prices.
-        mentioned_currencies: Currencies that may or may not apply to the prices.
-        rest: The remaining text.
+    A scale is the number of tokens per price, or 0 for a unit other than tokens. Mentioned units,
+    unlike declared ones, may not apply to the prices.
     """
 
     scales: frozenset[int] = frozenset()
@@ -127,7 +123,6 @@ class Units:
         return not re.search(r"[^\W_]", without_filler(self.rest))
 
     def as_mentions(self) -> "Units":
-        """Returns a copy in which all declared units count only as mentioned."""
         return Units(
             mentioned_scales=self.scales | self.mentioned_scales,
             mentioned_currencies=self.currencies | self.mentioned_currencies,
@@ -135,7 +130,6 @@ class Units:
 
 
 def without_filler(text: str) -> str:
-    """Removes filler words such as "price" and "per"."""
     return _FILLER.sub(" ", text)
 
 

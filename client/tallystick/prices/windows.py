@@ -32,7 +32,6 @@ class Window(pricing.Window):
             raise LineRefused(LineReason.WINDOW, repr(self))
 
     def week_set(self) -> "WeekSet":
-        """Returns the minutes of the week that the window covers."""
         return WeekSet.of((start, start + self.length) for start in self.starts)
 
     def __str__(self) -> str:

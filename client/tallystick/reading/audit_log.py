@@ -81,7 +81,6 @@ def decode_act(act: ledger_pb2.OperatorAct) -> OperatorAct:
 
 
 def decode_reads(answer: ledger_pb2.ListReadsResponse) -> ReadsPage:
-    """Converts a `ListReads` response to a `ReadsPage`."""
     reads = (
         AuditRead(
             read.number,

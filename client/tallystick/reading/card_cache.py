@@ -30,7 +30,6 @@ class CardCache:
         self._in_force: Final[dict[tuple[PrincipalId, NameId | str], _Key]] = {}
 
     def get(self, card: CardId, model: NameId | None) -> ListedCard | None:
-        """Returns a cached rate card with the prices for `model`, or None."""
         found, whole = self._cards.get((card, model)), self._cards.get((card, None))
         if found is None and whole is not None:
             found = replace(whole, lines=tuple(each for each in whole.lines if each.model == model))
@@ -57,7 +56,6 @@ class CardCache:
         self._in_force[owner, model] = key
 
     def unit_of(self, card: CardId | None) -> UnitId | None:
-        """Returns the unit of a cached rate card, or None."""
         return next(
             (kept.row.unit for (each, _), kept in self._cards.items() if each == card), None
         )

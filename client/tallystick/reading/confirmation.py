@@ -81,8 +81,7 @@ class _Question:
 class Confirmer:
     """Cross-checks rejections, reads and ledger time with other nodes.
 
-    Attributes:
-        time_ns: The latest ledger time that a majority has confirmed, or 0.
+    `time_ns` is the latest ledger time that a majority has confirmed, or 0.
     """
 
     def __init__(
@@ -93,15 +92,7 @@ class Confirmer:
         clock_ns: Callable[[], int],
         attempt_timeout_s: float,
     ) -> None:
-        """Creates the confirmer without sending a request.
-
-        Args:
-            pool: The nodes.
-            reader: Sends the requests.
-            signers: Their keys sign the requests.
-            clock_ns: This machine's clock.
-            attempt_timeout_s: How long one node may take.
-        """
+        """Sends no request. `clock_ns` is the local clock, and `attempt_timeout_s` is per node."""
         self._pool = pool
         self._reader = reader
         self._signers = signers
@@ -137,11 +128,7 @@ class Confirmer:
     ) -> _Fact | None:
         """Queries all nodes and returns a result that two agree on, or None.
 
-        Args:
-            method: The RPC to call.
-            request: The request message.
-            key: Signs the request.
-            read: Extracts the value to compare, or returns a follow-up request for the same node.
+        `read` extracts the value to compare, or returns a follow-up request for the same node.
         """
 
         async def ask(address: str) -> _Fact | None:
@@ -174,10 +161,7 @@ class Confirmer:
     ) -> Verdict | None:
         """Returns an envelope's confirmed outcome, or None if it is still undecided.
 
-        Args:
-            stored: The envelope.
-            verdict: The outcome that one node reported, if any.
-            source: That node's address.
+        `verdict` is the outcome, if any, that the node at address `source` reported.
         """
         if _is_late(verdict) and self._clock_ns() <= stored.valid_until_ns >= self.time_ns:
             await self.ask_time()
@@ -225,11 +209,7 @@ class Confirmer:
     ) -> EnvelopeInfo:
         """Looks up an envelope, confirming any negative result with a second node.
 
-        Args:
-            request: The lookup request.
-            key: Signs the request.
-            deadline_s: The timeout.
-            valid_until_ns: The envelope's expiry, if known.
+        `deadline_s` is a timeout. `valid_until_ns` is the envelope's expiry, if known.
 
         Raises:
             ConnectionFailed, AccessDenied, ProtocolError: The read failed.

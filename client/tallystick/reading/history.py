@@ -132,7 +132,6 @@ class HistoryRecord:
 
     @property
     def ok(self) -> bool:
-        """Whether the record took effect."""
         return self.code == Code.OK
 
     @property

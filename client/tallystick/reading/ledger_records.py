@@ -31,11 +31,7 @@ _MAKING: Final = frozenset({Kind.RESERVE, Kind.MANDATE, Kind.CHANNEL, Kind.GRANT
 def records_of(content: bytes, row: bytes) -> tuple[SequenceNumber, list[HistoryRecord]]:
     """Returns the sequence number that follows a block, and the block's records.
 
-    The records' `made` field is not set.
-
-    Args:
-        content: The encoded block.
-        row: The block's encoded results.
+    `content` is the encoded block and `row` its encoded results. The records' `made` is not set.
 
     Raises:
         ProtocolError: The data is corrupt, or the results do not match the block.

@@ -60,10 +60,8 @@ class RegisteredName:
 def providers_of(row: CardRow, names: Iterable[RegisteredName]) -> tuple[str, ...]:
     """Returns a rate card's provider name, or several if it is ambiguous.
 
-    Args:
-        row: The card's row.
-        names: The owner's PROVIDER names and its meters that start with `SOLD_AS`. Other owners'
-            names are ignored.
+    `names` are the owner's PROVIDER names and its meters that start with `SOLD_AS`. Other owners'
+    names are ignored.
     """
     own = [each for each in names if each.owner == row.owner]
     marks = {
@@ -311,17 +309,14 @@ class Offer:
 
     @property
     def provider(self) -> str:
-        """The provider's display name."""
         return self.card.provider
 
     @property
     def model_text(self) -> str:
-        """The model's name."""
         return self.card.text(self.model)
 
     @property
     def lines(self) -> tuple[PriceLineRow, ...]:
-        """The card's price lines for this model."""
         return tuple(line for line in self.card.lines if line.model == self.model)
 
     def terms(
@@ -331,7 +326,6 @@ class Offer:
         overrun: Overrun = Overrun.REJECT,
         debt_limit: int = 0,
     ) -> CardTerms:
-        """Returns the terms for a hold that is priced by this offer."""
         return self.card.terms(
             self.model, self.usage, end_user=end_user, overrun=overrun, debt_limit=debt_limit
         )
@@ -387,15 +381,10 @@ def offers_of(
     tier: str = STANDARD,
     region: str = "",
 ) -> Listing:
-    """Prices `usage` with every model of the given cards, cheapest first.
+    """Prices `usage` with every model of the given published cards, cheapest first.
 
-    Args:
-        cards: Published rate cards.
-        usage: The usage to price, or None to list offers without prices.
-        at_ns: When the hold would be created.
-        models: The model names to include. Empty includes all.
-        tier: The service tier.
-        region: The region, or empty for any.
+    Without `usage`, the offers have no prices. `at_ns` is when the hold would be created. Empty
+    `models` or `region` means any.
     """
     wanted = frozenset(each_text(models))
     found = [

@@ -58,13 +58,9 @@ class MembershipTracker:
     def __init__(
         self, genesis: Genesis | None, pool: NodePool, surroundings: Environment, path: Path | None
     ) -> None:
-        """Loads the cached membership from `path`, if there is one.
+        """Loads the membership cached at `path`, or keeps it in memory if `path` is None.
 
-        Args:
-            genesis: The ledger's genesis, or None if the client has only the ledger ID.
-            pool: The node pool to update.
-            surroundings: The source of randomness.
-            path: The cache file, or None to keep the membership in memory.
+        `genesis` is None if the client has only the ledger ID.
 
         Raises:
             ConfigurationError: The cache file is invalid.
@@ -174,7 +170,6 @@ class MembershipTracker:
                 await asyncio.to_thread(keep, self._path, file)
 
     def _prefer(self) -> None:
-        """Passes the current members' addresses and CAs to the node pool."""
         places = {each[0]: f"node-{raft_id}" for raft_id, each in _places(self._news).items()}
         if self.history.newest.number and len(places) >= self.history.newest.majority:
             self._pool.learn(places)

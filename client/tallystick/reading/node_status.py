@@ -85,7 +85,6 @@ class NodeStatus:
 
 
 def decode_status(answer: ledger_pb2.GetStatusResponse, address: str) -> NodeStatus:
-    """Converts a `GetStatus` response to a `NodeStatus`."""
     same = {each.name for each in fields(NodeStatus)} & set(answer.DESCRIPTOR.fields_by_name)
     found: dict[str, Any] = {name: getattr(answer, name) for name in same}
     found["peers"] = tuple(

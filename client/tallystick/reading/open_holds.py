@@ -26,10 +26,7 @@ async def find(
 ) -> list[HoldRow]:
     """Returns the open holds in which an account is payer or payee, oldest first.
 
-    Args:
-        records: The account's RESERVE records, newest first.
-        account: The account's row.
-        read: Fetches holds by ID.
+    `records` are the account's RESERVE records, newest first.
     """
     found: list[HoldRow] = []
     waiting: list[HoldId] = []

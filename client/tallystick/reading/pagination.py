@@ -23,15 +23,12 @@ class Paged(AsyncGenerator[_Item, None]):
         self._items = _items_of(pages)
 
     def asend(self, value: None) -> Coroutine[Any, Any, _Item]:
-        """Returns the next item."""
         return self._items.asend(value)
 
     def athrow(self, *error: Any) -> Coroutine[Any, Any, _Item]:  # noqa: ANN401 - as declared there
-        """Raises an exception inside the generator."""
         return self._items.athrow(*error)
 
     def aclose(self) -> Coroutine[Any, Any, None]:
-        """Closes the generator."""
         return self._items.aclose()
 
 

@@ -87,8 +87,6 @@ _SIGNED_BYTES: Final = 192  # the envelope's header, without the signature and r
 
 
 class Presence(IntEnum):
-    """Whether an envelope was found in the ledger."""
-
     FOUND = 1
     NOT_YET = 2  # not found, but it may still be committed
     NEVER = 3  # not found and expired, so it is safe to pay again
@@ -144,14 +142,7 @@ class Reader:
         surroundings: Environment,
         attempt_timeout_s: float,
     ) -> None:
-        """Creates the reader. Connections open on the first read.
-
-        Args:
-            pool: The nodes to ask.
-            ledger_id: The ledger's id, a part of each token.
-            surroundings: Clock and jitter.
-            attempt_timeout_s: After this time without an answer, another node is asked.
-        """
+        """Connections open on the first read. After `attempt_timeout_s`, another node is asked."""
         self._pool = pool
         self._ledger_id = ledger_id
         self._environment = surroundings
@@ -217,13 +208,9 @@ class Reader:
     ) -> list[_Row]:
         """Fetches all pages of a list request and returns their rows.
 
-        Args:
-            method: The RPC to call.
-            behind: Builds the request for the page after a row, or for the first page if given
-                None.
-            row_type: The type of the rows.
-            asked: The signing key, and the timeout per page in seconds.
-            size: The page size, ROWS_PER_PAGE by default. A shorter page is the last.
+        `behind` builds the request for the page after a row, or the first page for None. `asked` is
+        the signing key and the timeout per page in seconds. A page shorter than `size`
+        (ROWS_PER_PAGE by default) is the last.
         """
         found: list[_Row] = []
         while True:
@@ -243,7 +230,6 @@ class Reader:
     async def records(
         self, request: ledger_pb2.ListRecordsRequest, key: SigningKey, deadline_s: float
     ) -> ledger_pb2.ListRecordsResponse:
-        """Fetches one page of an account's history."""
         return await self.ask(LIST_RECORDS, request, key, deadline_s)
 
     def watch(
@@ -343,14 +329,8 @@ class Reader:
     ) -> Answer:
         """Sends a read request to one node, without retrying.
 
-        Args:
-            address: The node's address.
-            method: The RPC to call.
-            request: The request message.
-            key: Signs the request, or None if the RPC needs no signature.
-            timeout_s: The timeout.
-            patient: Whether to try the node even if the last connection attempt failed.
-            now_ns: The time for the read token. Defaults to the local clock.
+        `key` is None if the RPC needs no signature. `patient` tries the node even if the last
+        connection attempt failed. `now_ns` is the read token's time, by default the local clock's.
 
         Raises:
             ConnectionFailed, AccessDenied, ProtocolError: The read failed.
@@ -369,7 +349,6 @@ class Reader:
     def _token(
         self, path: str, request: bytes, key: SigningKey | None, now_ns: int | None = None
     ) -> bytes | None:
-        """Returns a signed read token for a request, or None if there is no key."""
         if key is None:
             return None
         now_ns = self._environment.now_ns() if now_ns is None else now_ns
@@ -558,7 +537,6 @@ def _decode_envelope(answer: ledger_pb2.GetEnvelopeResponse) -> EnvelopeInfo:
 def envelope_request(
     by: "EnvelopeId | SequenceNumber | int", principal: PrincipalId | None
 ) -> ledger_pb2.GetEnvelopeRequest:
-    """Builds a `GetEnvelope` request for an envelope ID or a sequence number."""
     if isinstance(by, int):
         return ledger_pb2.GetEnvelopeRequest(sequence=by)
     if principal is None:

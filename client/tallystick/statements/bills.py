@@ -20,11 +20,9 @@ NO_MODEL: Final = b""
 
 @dataclass(slots=True)
 class Bill:
-    """The charges for one customer in one unit, by model.
+    """The charges for one customer in one unit, by model (`NO_MODEL` for those without one).
 
-    Attributes:
-        discount: The amount paid by the seller's own grants.
-        models: The totals by model, with `NO_MODEL` for charges that have none.
+    `discount` is the amount paid by the seller's own grants.
     """
 
     discount: int = 0
@@ -32,7 +30,6 @@ class Bill:
 
     @property
     def charges(self) -> int:
-        """The number of charges."""
         return sum(each.charges for each in self.models.values())
 
     @property
@@ -42,12 +39,10 @@ class Bill:
 
     @property
     def estimates(self) -> int:
-        """The number of charges that were based on estimated usage."""
         return sum(each.estimates for each in self.models.values())
 
     @property
     def estimated(self) -> int:
-        """The amount charged for estimated usage."""
         return sum(each.estimated for each in self.models.values())
 
     @property
@@ -67,13 +62,10 @@ def bills_of(
     payers: Mapping[bytes, bytes],
     own_grants: Collection[bytes],
 ) -> dict[tuple[bytes, _Unit], Bill]:
-    """Returns a seller's bills, by customer account and unit.
+    """Returns a seller's bills, by customer account and unit, with days defined by `zone`.
 
-    Args:
-        exported: The seller's accounts.
-        zone: The time zone that defines days.
-        payers: Maps each grant's account to the account whose usage it paid for.
-        own_grants: The accounts of the seller's own grants.
+    `exported` are the seller's accounts, and `own_grants` those of its own grants. `payers` maps
+    each grant's account to the account whose usage it paid for.
     """
     bills: dict[tuple[bytes, _Unit], Bill] = {}
     for of in exported:

@@ -52,15 +52,7 @@ def write_csv(
     zone: tzinfo = UTC,
     reader: Reader = Reader.SPREADSHEET,
 ) -> int:
-    """Writes postings to a CSV file and returns the number of rows.
-
-    Args:
-        path: The file to write.
-        exported: The accounts to export.
-        names: Display names for IDs.
-        zone: The time zone of the `time` column.
-        reader: The program that will read the file.
-    """
+    """Writes postings to a CSV file, with times in `zone`, and returns the number of rows."""
     rows = (
         {"unit": of.unit, **row_of(of, each), **readable_row_of(of, each, names, zone)}
         for of in exported
@@ -92,14 +84,7 @@ def write_rows(
     rows: Iterable[Row],
     reader: Reader = Reader.SPREADSHEET,
 ) -> int:
-    """Atomically writes rows to a CSV file and returns their number.
-
-    Args:
-        path: The file to write.
-        columns: The column names.
-        rows: The rows, with None for an empty cell.
-        reader: The program that will read the file.
-    """
+    """Atomically writes rows to a CSV file and returns their number. None is an empty cell."""
     path.parent.mkdir(parents=True, exist_ok=True)
     long = {name for name in columns if name.endswith("_ns")}
     delimiter = _delimiter(reader)

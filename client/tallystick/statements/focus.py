@@ -79,17 +79,8 @@ def write_focus(
 ) -> int:
     """Writes charges to a FOCUS CSV file and returns the number of rows.
 
-    Args:
-        path: The file to write.
-        exported: The accounts to export.
-        account_name: Returns an account's display name or ID.
-        principal_name: Returns a principal's display name.
-        model_name: Returns a model's display name.
-        service: The `ServiceName` of all rows.
-        provider_name: Returns a charge's payee name. Defaults to the payee account's name.
-        zone: The time zone that defines months and days.
-        is_daily: Whether to sum charges by day.
-        reader: The program that will read the file.
+    `service` is the `ServiceName` of all rows. `provider_name` defaults to the payee account's
+    name. `zone` defines months and days, and `is_daily` sums charges by day.
 
     Raises:
         InvalidArgument: A charge is in a unit that is not a national currency.
@@ -130,15 +121,10 @@ def focus_row(
     provider_name: Callable[[Posting], str] | None = None,
     zone: tzinfo = UTC,
 ) -> Row:
-    """Converts a charge to a FOCUS row, with None for empty columns.
+    """Converts a charge to the account `of` to a FOCUS row, with None for empty columns.
 
-    Args:
-        of: The charged account.
-        posting: The charge.
-        names: Functions that name accounts, principals and models.
-        service: The `ServiceName`.
-        provider_name: Returns the payee's name. Defaults to the payee account's name.
-        zone: The time zone that defines months.
+    `names` name accounts, principals and models. `service` is the `ServiceName`, `provider_name`
+    defaults to the payee account's name, and `zone` defines months.
 
     Raises:
         InvalidArgument: The unit is not a national currency.

@@ -32,13 +32,8 @@ _Key = tuple[date, Side, bytes, bytes]
 class Sum:
     """The totals of charges, refunds and usage for one invoice line.
 
-    Attributes:
-        charges: The number of charges.
-        charged: The amount charged, in minor units.
-        given_back: The amount refunded.
-        used: The quantity of each meter.
-        estimates: The number of charges based on estimated usage.
-        estimated: The part of `charged` that is based on estimated usage.
+    `charges` and `estimates` are counts, `used` is by meter, and amounts are in minor units.
+    `estimated` is the part of `charged` that is based on estimated usage.
     """
 
     charges: int = 0
@@ -49,7 +44,6 @@ class Sum:
     estimated: int = 0
 
     def add(self, other: "Sum") -> None:
-        """Adds another line's totals to this one."""
         self.charges += other.charges
         self.charged += other.charged
         self.given_back += other.given_back
@@ -67,15 +61,7 @@ def write_invoice(
     zone: tzinfo = UTC,
     reader: Reader = Reader.SPREADSHEET,
 ) -> int:
-    """Writes an invoice CSV file and returns the number of rows.
-
-    Args:
-        path: The file to write.
-        exported: The accounts to export.
-        names: Display names for IDs.
-        zone: The time zone that defines days.
-        reader: The program that will read the file.
-    """
+    """Writes an invoice CSV file, with days defined by `zone`, and returns the number of rows."""
     made = [(of, sums_of(of, zone)) for of in exported]
     used = {meter for _, sums in made for each in sums.values() for meter in each.used}
     texts = {meter: names.name(meter) for meter in sorted(used)}

@@ -41,20 +41,15 @@ def write_parquet(
     zone: tzinfo = UTC,
     period: tuple[int, int] | None = None,
 ) -> int:
-    """Writes postings as partitioned Parquet files and returns the number of rows.
+    """Writes postings as Parquet files partitioned by day in `zone`, and returns the row count.
 
-    Args:
-        directory: The output directory, created if missing.
-        exported: The accounts to export.
-        overwrite: Whether existing files may be rewritten.
-        zone: The time zone that defines the partitions' days.
-        period: The exported `[start, end)` range. Existing rows outside it are kept. Defaults to
-            the range of the postings.
+    `directory` is created if missing. Existing rows outside `period` are kept. It is `[start,
+    end)`, by default the range of the postings.
 
     Raises:
         ConfigurationError: pyarrow is not installed.
-        InvalidArgument: A file already exists, the directory uses another time zone, or an amount
-            has more than 38 digits.
+        InvalidArgument: A file already exists without `overwrite`, the directory uses another time
+            zone, or an amount has more than 38 digits.
     """
     partitions = _Partitions(directory, directory, COLUMNS, zone, period, overwrite=overwrite)
     return partitions.write((of, of.postings, partial(_checked, of)) for of in exported)

@@ -59,15 +59,11 @@ class UnknownMovement(TallystickError):  # noqa: N818 - a public name
 
 
 class Side(StrEnum):
-    """The side of an account that a posting affects: debit or credit."""
-
     DEBIT = "debit"
     CREDIT = "credit"
 
 
 class Authority(StrEnum):
-    """The party that authorized a posting."""
-
     PAYER = "payer-signed"
     PAYEE = "payee-claimed"
     RULE = "rule"  # applied automatically, such as on expiry
@@ -150,11 +146,7 @@ _NOTHING: Final = bytes(ID_BYTES)
 class Origin:
     """The details of a hold or channel that later postings need.
 
-    Attributes:
-        side: This account's side.
-        counterparty: The account on the other side.
-        model: The model of a priced hold, or empty if unknown.
-        has_expired: Whether the hold has expired.
+    `side` is this account's. `model` is that of a priced hold, or empty if unknown.
     """
 
     side: Side
@@ -225,12 +217,7 @@ class Posting:
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """The postings of one history entry, and the origins that it added or changed.
-
-    Attributes:
-        postings: The postings, in order.
-        learned: New or changed details of holds and channels, by ID.
-    """
+    """One history entry's postings, in order, and the origins it added or changed, by ID."""
 
     postings: tuple[Posting, ...] = ()
     learned: Mapping[bytes, Origin] = field(default_factory=dict)
@@ -254,12 +241,9 @@ class _Move:
 
 
 def postings_of(entry: HistoryRecord, account: AccountId, origins: Mapping[bytes, Origin]) -> Step:
-    """Returns the postings that a history entry makes on an account.
+    """Returns the postings that an entry of an account's history makes on it.
 
-    Args:
-        entry: The history entry.
-        account: The account that the history belongs to.
-        origins: The details of holds and channels from all earlier entries.
+    `origins` has the holds and channels from all earlier entries.
 
     Raises:
         UnknownMovement: The record kind or an effect's cause has no posting rule.

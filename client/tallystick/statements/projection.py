@@ -120,13 +120,7 @@ class ProjectionDamaged(TallystickError):  # noqa: N818 - a public name
 class Followed:
     """An account in the projection, with its balances and sync position.
 
-    Attributes:
-        account: The account's ID.
-        owner: The account's principal.
-        unit: The account's unit.
-        resume_ns: The timestamp from which entries have not been applied yet.
-        next_sequence: All entries before this sequence number have been applied.
-        columns: The balances after all applied entries.
+    Entries before `next_sequence` have been applied, and those from `resume_ns` on have not.
     """
 
     account: AccountId
@@ -144,11 +138,7 @@ class Projection:
     """
 
     def __init__(self, path: Path | str, ledger_id: LedgerId) -> None:
-        """Opens or creates the projection database at `path`.
-
-        Args:
-            path: The database file, or `:memory:`.
-            ledger_id: The ledger that the accounts belong to.
+        """Opens or creates the projection database at `path`, which may be `:memory:`.
 
         Raises:
             ConfigurationError: The file cannot be opened, is for another ledger, or is too new.
@@ -165,7 +155,6 @@ class Projection:
             raise ConfigurationError(f"Failed to open {path}: {error}.") from error
 
     def __enter__(self) -> Self:
-        """Returns the projection."""
         return self
 
     def __exit__(
@@ -174,11 +163,9 @@ class Projection:
         error: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
-        """Closes the database."""
         self.close()
 
     def close(self) -> None:
-        """Closes the database."""
         self._db.close()
 
     def _prepare(self) -> None:
@@ -228,7 +215,6 @@ class Projection:
                 self._db.execute(f"DELETE FROM {table} WHERE account = ?", (account,))  # noqa: S608
 
     def followed(self, account: AccountId) -> Followed | None:
-        """Returns a tracked account's state, or None if it is not tracked."""
         row = self._db.execute("SELECT * FROM account WHERE account = ?", (account,)).fetchone()
         if row is None:
             return None
@@ -400,13 +386,9 @@ class Projection:
     def statement(
         self, account: AccountId, from_ns: int, to_ns: int, *, log_time_ns: int = 0
     ) -> Statement:
-        """Returns an account's statement for `[from_ns, to_ns)`.
+        """Returns a tracked account's statement for `[from_ns, to_ns)`.
 
-        Args:
-            account: A tracked account.
-            from_ns: The inclusive start of the period.
-            to_ns: The exclusive end of the period.
-            log_time_ns: The log time from GetStatus, read before the account was updated.
+        `log_time_ns` is the log time from GetStatus, read before the account was updated.
         """
         state = self._require(account)
         is_all = to_ns >= state.resume_ns

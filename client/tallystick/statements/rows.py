@@ -33,10 +33,7 @@ def _nameless(_: bytes) -> str:
 class Names:
     """Functions that return the display name of an ID, or "" if it has none.
 
-    Attributes:
-        account: Names accounts.
-        principal: Names principals.
-        name: Names models, tiers, regions and meters.
+    `name` covers models, tiers, regions and meters.
     """
 
     account: Name = _nameless
@@ -46,17 +43,10 @@ class Names:
 
 @dataclass(frozen=True, slots=True)
 class Exported:
-    """An account to export, with its postings and usage.
+    """An account to export, with its postings and usage in the period.
 
-    Attributes:
-        account: The account's ID.
-        owner: The account's principal.
-        unit: The unit's symbol or ID.
-        exponent: The unit's number of decimals.
-        postings: The postings in the period.
-        usages: The usage in the period.
-        last_sequence: Returns the sequence number of the last posting before a timestamp.
-        counterparty: Returns the other account of a hold or channel.
+    `unit` is a symbol or ID, with `exponent` decimals. `last_sequence` finds the last posting
+    before a timestamp, and `counterparty` the other account of a hold or channel.
     """
 
     account: AccountId
@@ -70,7 +60,6 @@ class Exported:
 
 
 def row_of(of: Exported, posting: Posting) -> Row:
-    """Returns a posting's export row, with exact amounts and hex IDs."""
     pending = posting.pending * posting.amount
     is_debit = posting.side is Side.DEBIT
     return {
@@ -102,7 +91,6 @@ def row_of(of: Exported, posting: Posting) -> Row:
 
 
 def usage_row_of(of: Exported, usage: Usage) -> Row:
-    """Returns a usage entry's export row, with hex IDs."""
     return {
         "account": of.account.hex(),
         "owner": of.owner.hex(),

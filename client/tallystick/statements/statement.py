@@ -29,7 +29,6 @@ class Columns:
         return self.credits_posted - self.debits_posted
 
     def after(self, posting: Posting) -> Self:
-        """Returns the balances after applying a posting."""
         pending, posted = posting.pending * posting.amount, posting.posted * posting.amount
         if posting.side is Side.DEBIT:
             debits = self.debits_pending + pending, self.debits_posted + posted
@@ -38,7 +37,6 @@ class Columns:
         return type(self)(self.debits_pending, self.debits_posted, *credits_)
 
     def plus(self, other: Self) -> Self:
-        """Returns the sum of two sets of balances."""
         return type(self)(
             self.debits_pending + other.debits_pending,
             self.debits_posted + other.debits_posted,
@@ -47,7 +45,6 @@ class Columns:
         )
 
     def as_json(self) -> dict[str, str]:
-        """Returns the balances as a JSON object, with amounts as strings."""
         return {
             "debits_pending": str(self.debits_pending),
             "debits_posted": str(self.debits_posted),
@@ -67,11 +64,9 @@ class Flow:
     change: Columns = field(default_factory=Columns)
 
     def after(self, posting: Posting) -> Self:
-        """Returns the flow with one more posting added."""
         return type(self)(self.count + 1, self.change.after(posting))
 
     def as_json(self) -> dict[str, Any]:
-        """Returns the flow as a JSON object."""
         return {"count": self.count, **self.change.as_json()}
 
 
@@ -90,7 +85,6 @@ class Consumed:
     credit: int = 0
 
     def after(self, usage: Usage) -> Self:
-        """Returns the totals with one more usage entry added."""
         debit, credit = self.debit, self.credit
         if usage.side is Side.DEBIT:
             debit += usage.quantity
@@ -114,19 +108,11 @@ BREAKDOWNS: Final[Mapping[str, Callable[[Posting], str]]] = {
 
 @dataclass(frozen=True, slots=True)
 class Statement:
-    """An account's balances and movements over a period.
+    """An account's balances and movements over `[from_ns, to_ns)`.
 
-    Attributes:
-        account: The account's ID.
-        owner: The account's principal.
-        unit: The account's unit.
-        from_ns: The inclusive start of the period.
-        to_ns: The exclusive end of the period.
-        is_final: Whether log time has passed `to_ns`, so that the period can no longer change.
-        opening: The balances before the period.
-        closing: The stored balances after the period.
-        flows: The totals by `BREAKDOWNS` name and then by key, sorted by key.
-        usage: The totals by model and meter, sorted by ID. The model is empty if unknown.
+    `is_final` means that log time has passed `to_ns`, so the period can no longer change. `closing`
+    holds the stored balances. `flows` is keyed by `BREAKDOWNS` name and then by key, sorted by key.
+    `usage` is keyed by model (empty if unknown) and meter, sorted by ID.
     """
 
     account: AccountId
@@ -191,7 +177,6 @@ class Statement:
 
 
 def break_down(postings: Iterable[Posting]) -> dict[str, dict[str, Flow]]:
-    """Groups and totals postings by each of the `BREAKDOWNS`."""
     found: dict[str, dict[str, Flow]] = {name: {} for name in BREAKDOWNS}
     nothing = Flow()
     for posting in postings:
@@ -202,7 +187,6 @@ def break_down(postings: Iterable[Posting]) -> dict[str, dict[str, Flow]]:
 
 
 def sum_up(usages: Iterable[Usage]) -> dict[tuple[bytes, bytes], Consumed]:
-    """Totals usage by model and meter."""
     found: dict[tuple[bytes, bytes], Consumed] = {}
     nothing = Consumed()
     for usage in usages:

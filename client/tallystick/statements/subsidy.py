@@ -34,11 +34,8 @@ Owners = Mapping[AccountId, PrincipalId]
 class Paid:
     """What one grant paid to one account.
 
-    Attributes:
-        account: The credited account.
-        charges: The number of charges that the grant subsidized.
-        charged: The grant's total share of those charges.
-        given_back: The amount refunded to the grant or its pool, including disputes and repricings.
+    `charged` is the grant's share of the `charges` that it subsidized. `given_back` was refunded to
+    the grant or its pool, including disputes and repricings.
     """
 
     account: AccountId
@@ -56,12 +53,7 @@ class Paid:
 class Passed:
     """Payments from a grant's payee to its grantee, totaled by accounts and cause.
 
-    Attributes:
-        debit_account: The provider's account.
-        credit_account: The grantee's account.
-        cause: The kind of payment, such as TRANSFER or CAPTURE.
-        count: The number of payments.
-        amount: Their total.
+    `cause` is the kind of payment, such as TRANSFER or CAPTURE.
     """
 
     debit_account: AccountId
@@ -110,7 +102,6 @@ class GrantReport:
         return self.grant.terms.amount - gone == self.columns.balance
 
     def as_json(self, owners: Owners) -> dict[str, Any]:
-        """Returns the report as a JSON object."""
         return {
             "grant": self.grant.terms.grant.hex(),
             "sponsor": self.grant.sponsor.hex(),
@@ -175,11 +166,7 @@ def report_of(
 ) -> GrantReport:
     """Builds a grant's report from the postings of its account and of its pool.
 
-    Args:
-        grant: The grant.
-        columns: The balances of the grant's account.
-        own: All postings of the grant's account.
-        of_pool: The pool's postings, at least since the grant began.
+    `own` must be complete, and `of_pool` must reach back to when the grant began.
     """
     paid: dict[AccountId, Paid] = {}
     returned = back_to_pool = 0
@@ -211,12 +198,8 @@ def with_passed(
 ) -> GrantReport:
     """Returns the report with the payments from its payees to its grantee added.
 
-    Refunds are not counted as payments.
-
-    Args:
-        report: The grant's report.
-        books: The postings of each tracked account.
-        owners: The owners of those accounts and of their counterparties, where known.
+    Refunds are not counted as payments. `owners` covers the tracked accounts in `books` and their
+    counterparties, where known.
     """
     providers = {owners[each.account] for each in report.paid if each.account in owners}
     grantee, begin_ns = report.grant.terms.grantee, report.grant.terms.created_at_ns
@@ -299,7 +282,6 @@ def _columns(projection: Projection, account: AccountId) -> Columns:
 def _owners(
     client: Client, accounts: Sequence[AccountId]
 ) -> Iterator[tuple[AccountId, PrincipalId]]:
-    """Yields each account that the client can read, with its owner."""
     for account, row in zip(accounts, client.accounts.get_many(accounts), strict=True):
         if row is not None:
             yield account, row.owner

@@ -95,11 +95,8 @@ def usage_of(
 ) -> Used:
     """Returns the usage that a history entry adds.
 
-    Args:
-        entry: The history entry, with its CONT records.
-        postings: The entry's postings.
-        known: The details of the entry's hold, or None if unknown.
-        before: The hold's cumulative usage from earlier captures.
+    `entry` includes its CONT records. `known` describes its hold, or is None if unknown, and
+    `before` is the hold's cumulative usage from earlier captures.
 
     Raises:
         LedgerError: The record cannot be decoded.

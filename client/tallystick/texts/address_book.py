@@ -34,8 +34,6 @@ _SECTIONS: Final = ("units", "accounts", "principals")
 
 @dataclass(frozen=True, slots=True)
 class UnitEntry:
-    """A unit's ID and number of decimals in the address book."""
-
     id: UnitId
     exponent: int
 
@@ -55,12 +53,7 @@ _Entry = TypeVar("_Entry", UnitEntry, AccountEntry, PrincipalId)
 class AddressBook:
     """A local file of names for a ledger's units, accounts and principals.
 
-    Attributes:
-        path: The address book's file.
-        units: The units, by symbol.
-        accounts: The accounts, by name.
-        principals: The principals, by name.
-        before: A copy as it was loaded, which `save` uses to find changes. None for a new book.
+    `before` is a copy as it was loaded, which `save` uses to find changes, or None for a new book.
     """
 
     path: Path
@@ -71,11 +64,9 @@ class AddressBook:
 
     @property
     def exponents(self) -> Mapping[str, int]:
-        """The number of decimals of each unit, by symbol."""
         return {symbol: unit.exponent for symbol, unit in self.units.items()}
 
     def unit(self, text: str) -> UnitId:
-        """Resolves a unit's symbol or hex ID."""
         entry = self.units.get(text)
         return UnitId(_id(text, "unit", self.units)) if entry is None else entry.id
 
@@ -84,7 +75,6 @@ class AddressBook:
         return next((symbol for symbol, entry in self.units.items() if entry.id == unit), "")
 
     def account(self, text: str) -> AccountId:
-        """Resolves an account's name or hex ID."""
         entry = self.accounts.get(text)
         return AccountId(_id(text, "account", self.accounts)) if entry is None else entry.id
 
@@ -94,7 +84,6 @@ class AddressBook:
         return next(names, account.hex())
 
     def principal(self, text: str) -> PrincipalId:
-        """Resolves a principal's name or hex ID."""
         known = self.principals.get(text)
         return PrincipalId(_id(text, "principal", self.principals)) if known is None else known
 
@@ -135,11 +124,9 @@ class AddressBook:
             )
 
     def copy(self) -> "AddressBook":
-        """Returns a copy of the entries."""
         return AddressBook(self.path, dict(self.units), dict(self.accounts), dict(self.principals))
 
     def encode(self) -> str:
-        """Returns the address book as JSON text."""
         content = {
             "units": {
                 symbol: {"id": unit.id.hex(), "exponent": unit.exponent}
@@ -176,7 +163,6 @@ def load_book(directory: Path) -> AddressBook:
 
 
 def require_unused(name: str, names: Container[str]) -> None:
-    """Raises InvalidArgument if `name` is already in `names`."""
     if name in names:
         raise InvalidArgument(
             f"{name} is already in the address book.", advice="Choose another name."

@@ -39,12 +39,7 @@ _SAME_AS: Final = {code: code - 0xFEE0 for code in range(0xFF01, 0xFF5F)} | {0x2
 
 @dataclass(frozen=True, slots=True)
 class ParsedAmount:
-    """An amount in minor units, with the symbol of its unit.
-
-    Attributes:
-        steps: The amount, in minor units.
-        symbol: The unit's symbol, or empty for a bare number.
-    """
+    """An amount in minor units, with its unit's symbol (empty for a bare number)."""
 
     steps: int
     symbol: str = ""

@@ -59,7 +59,6 @@ def _is_seen(character: str, before: str) -> bool:
 
 
 def for_shell(text: str) -> str:
-    """Quotes text as a single shell argument."""
     return shlex.quote(text)
 
 

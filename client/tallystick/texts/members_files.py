@@ -71,10 +71,7 @@ def read_given(path: Path, genesis: Genesis) -> tuple[MembersFile, History]:
 def find_history(genesis: Genesis, given: Path | None, directory: Path) -> History:
     """Returns a ledger's membership history from local files, without any requests.
 
-    Args:
-        genesis: The ledger's genesis.
-        given: A members file that the user specified.
-        directory: Where to look for a cached file otherwise. Without one, the genesis is used.
+    Uses the user's `given` file, or else a cached file in `directory`, or else the genesis.
 
     Raises:
         InvalidArgument: The file cannot be read, or fails verification.

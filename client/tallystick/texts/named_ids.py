@@ -18,8 +18,6 @@ _Id = TypeVar("_Id", bound=bytes)
 
 
 class HasPrincipal(Protocol):
-    """Any object with a principal, such as a `Signer`."""
-
     @property
     def principal(self) -> PrincipalId:
         """The principal's ID."""
@@ -40,7 +38,6 @@ class NamedIds:
 
     @property
     def directory(self) -> Path | None:
-        """The address book's directory, or None if the client has none."""
         return self._directory
 
     @property
@@ -75,15 +72,12 @@ class NamedIds:
         return self.book.account(account) if isinstance(account, str) else account
 
     def accounts(self, accounts: Iterable[AccountId | str]) -> list[AccountId]:
-        """Resolves the names or hex IDs of several accounts."""
         return [self.account(account) for account in accounts]
 
     def unit(self, unit: UnitId | str) -> UnitId:
-        """Resolves a unit's symbol or hex ID."""
         return self.book.unit(unit) if isinstance(unit, str) else unit
 
     def principal(self, principal: Party) -> PrincipalId:
-        """Resolves a principal's name, hex ID or signer."""
         if isinstance(principal, str):
             return self.book.principal(principal)
         return principal if isinstance(principal, bytes) else principal.principal

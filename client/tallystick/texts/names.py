@@ -100,5 +100,4 @@ def _is_hidden(character: str) -> bool:
 
 
 def _shown(text: str) -> str:
-    """Quotes a name in ASCII for an error message, truncating it if it is long."""
     return ascii(text) if len(text) <= _SHOWN_CHARACTERS else ascii(text[:_SHOWN_CHARACTERS]) + "…"

@@ -20,10 +20,6 @@ _EXTRA: Final = "extra"
 def parse_sent(data: bytes, parse: Callable[[str], _T]) -> _T:
     """Decodes a proof file, undoes any reformatting, and parses it with `parse`.
 
-    Args:
-        data: The file's contents.
-        parse: `SignedReceipt.parse` or `Note.parse`.
-
     Raises:
         SavedTextError: The data is not text.
         ProofError: The text is invalid even after cleanup.

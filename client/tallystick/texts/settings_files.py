@@ -52,8 +52,6 @@ def listen(address: str, who: str, advice: str) -> tuple[socket.socket, str]:
 
 
 class Section(BaseModel):
-    """The base model for a settings section, which rejects unknown keys."""
-
     model_config = ConfigDict(extra="forbid", frozen=True)
 
 
@@ -61,12 +59,7 @@ _S = TypeVar("_S", bound=Section)
 
 
 def checked(kind: type[_S], fields: Mapping[str, object], where: str) -> _S:
-    """Validates settings against a model, or raises ConfigurationError.
-
-    Args:
-        kind: The section's model.
-        fields: The values to validate.
-        where: The values' location, for the error message.
+    """Validates settings against a model. `where` locates them in the error message.
 
     Raises:
         ConfigurationError: A setting is missing, unknown or invalid.

@@ -36,10 +36,7 @@ def read_text(
 ) -> str:
     """Reads a text file of at most `max_bytes`, or raises `error_type`.
 
-    Args:
-        path: The file to read.
-        max_bytes: The maximum file size.
-        error_type: The exception to raise. Use `InvalidArgument` for a command-line argument.
+    Use `InvalidArgument` for a command-line argument.
 
     Raises:
         TallystickError: The file cannot be read or is not text. The message gives the location.
@@ -50,7 +47,6 @@ def read_text(
 def read_toml(
     path: Path, *, error_type: type[TallystickError] = ConfigurationError
 ) -> dict[str, Any]:
-    """Reads a TOML file, or raises `error_type`."""
     return _read(path, lambda data: parse_toml(decode_text(data)), MAX_BYTES, error_type)
 
 
@@ -59,7 +55,6 @@ def read_json(
     *,
     error_type: type[TallystickError] = ConfigurationError,
 ) -> Any:  # noqa: ANN401
-    """Reads a JSON file, or raises `error_type`."""
     return _read(path, lambda data: parse_json(decode_text(data)), MAX_BYTES, error_type)
 
 
@@ -145,10 +140,6 @@ def locked(path: Path, *, is_shared: bool = False) -> Iterator[None]:
 
     The lock file is separate because `path` itself gets replaced. The OS releases the lock when the
     process exits.
-
-    Args:
-        path: The file to lock.
-        is_shared: Whether to take a shared lock instead of an exclusive one.
     """
     import fcntl  # noqa: PLC0415 - Windows has none, and the SDK is imported there, too
 

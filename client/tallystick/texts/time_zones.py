@@ -47,7 +47,6 @@ def _of_system() -> str:
 
 
 def _version_in(folder: Traversable) -> str:
-    """Returns the version of the tz database in `folder`, or "" if unknown."""
     try:
         with folder.joinpath(_FILE).open(encoding="ascii") as file:
             head = file.readline()

@@ -48,12 +48,7 @@ _ADVICE: Final = (
 def parse_instant(text: str, zone: tzinfo = UTC) -> TimestampNs:
     """Parses an ISO 8601 or Unix timestamp and returns Unix nanoseconds.
 
-    Args:
-        text: A date or time in one of the module's formats.
-        zone: The time zone to use if `text` has no offset.
-
-    Returns:
-        Unix nanoseconds, clamped to `LAST_NS`.
+    `zone` applies if `text` has no offset. The result is clamped to `LAST_NS`.
 
     Raises:
         InvalidArgument: The text is malformed, before 1970, or skipped or repeated by a clock
@@ -98,7 +93,6 @@ def parse_zone(name: str) -> tzinfo:
 
 
 def format_instant(at_ns: int, zone: tzinfo = UTC, form: str = "%Y-%m-%d %H:%M:%S") -> str:
-    """Formats a timestamp as local time in `zone`."""
     return in_zone(at_ns, zone).strftime(form)
 
 
@@ -109,7 +103,6 @@ def in_zone(at_ns: int, zone: tzinfo = UTC) -> datetime:
 
 @lru_cache(1_024)
 def start_of(day: date, zone: tzinfo = UTC) -> TimestampNs:
-    """Returns the timestamp at which a day starts in `zone`."""
     return parse_instant(day.isoformat(), zone)
 
 

@@ -72,7 +72,6 @@ def _change(zone: ZoneInfo, before: int, after: int) -> int:
 
 
 def _offset_s(zone: ZoneInfo, second: int) -> int:
-    """Returns a zone's UTC offset, in seconds, at a Unix time."""
     offset = (_EPOCH + timedelta(seconds=second)).astimezone(zone).utcoffset() or timedelta()
     return offset.days * _STEP_S + offset.seconds
 

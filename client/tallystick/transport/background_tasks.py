@@ -57,7 +57,6 @@ class BackgroundTasks:
         self._uncharged[hold] = None
 
     def charged(self, hold: Charged) -> None:
-        """Unregisters a hold that no longer needs capturing."""
         self._uncharged.pop(hold, None)
 
     def forget(self) -> None:

@@ -32,13 +32,7 @@ class Delivery(ABC, Generic[Outcome]):
     """Sends envelopes to the leader, retrying until each has an outcome or times out."""
 
     def __init__(self, pool: NodePool, surroundings: Environment, attempt_timeout_s: float) -> None:
-        """Creates the sender without starting a task.
-
-        Args:
-            pool: The nodes to ask.
-            surroundings: Clock and jitter.
-            attempt_timeout_s: After this time without an answer, another node is asked.
-        """
+        """Starts no task. After `attempt_timeout_s` without an answer, another node is asked."""
         self._pool = pool
         self._environment = surroundings
         self._attempt_timeout_s = attempt_timeout_s

@@ -75,11 +75,7 @@ class DirectConnection(asyncio.Protocol):
         return is_open and size_bytes <= wire.MAX_LINK_MESSAGE_BYTES
 
     def send(self, message: bytes, timeout_s: float) -> Answering:
-        """Sends a message and returns a future for its response.
-
-        Args:
-            message: Concatenated envelopes.
-            timeout_s: The timeout, after which the future fails.
+        """Sends concatenated envelopes, and returns a future that fails after `timeout_s`.
 
         Raises:
             grpc.aio.AioRpcError: The connection is closed.
@@ -159,13 +155,9 @@ class DirectConnection(asyncio.Protocol):
 
 
 async def open_link(address: str, port: int, tls: bytes, name: str) -> DirectConnection:
-    """Opens a direct TLS connection to `port` on a node's host.
+    """Opens a direct TLS connection to `port` on the host of a node's client `address`.
 
-    Args:
-        address: The node's `host:port` client address.
-        port: The node's port for direct connections.
-        tls: The trusted CA certificates, as PEM.
-        name: The name to expect in the node's certificate. Defaults to the host.
+    `tls` holds the trusted CAs as PEM. The certificate must name `name`, by default the host.
 
     Raises:
         OSError: The node is unreachable, or its certificate is invalid.
@@ -188,11 +180,9 @@ def _context(tls: bytes) -> ssl.SSLContext:
 
 
 def error_of(code: grpc.StatusCode, details: str) -> grpc.aio.AioRpcError:
-    """Creates a gRPC error with a status code and details."""
     nothing = grpc.aio.Metadata()
     return grpc.aio.AioRpcError(code, nothing, nothing, details=details)
 
 
 def fail(code: grpc.StatusCode, details: str) -> NoReturn:
-    """Raises a gRPC error with a status code and details."""
     raise error_of(code, details)

@@ -77,7 +77,6 @@ class _Process:
             _in_loop(loop, _do_nothing, _TURN_TIMEOUT_S)
 
     def after_in_parent(self) -> None:
-        """Allows the parent to open connections again."""
         self.may_open.release()
 
     def after_in_child(self) -> None:
@@ -116,7 +115,6 @@ def require_grpc() -> None:
 
 
 def running_loop() -> asyncio.AbstractEventLoop | None:
-    """Returns the running event loop, or None."""
     try:
         return asyncio.get_running_loop()
     except RuntimeError:

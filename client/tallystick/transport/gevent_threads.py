@@ -43,7 +43,6 @@ def is_patched() -> bool:
 
 
 def start_loop() -> asyncio.AbstractEventLoop:
-    """Starts an event loop on a native thread and returns it."""
     loop = _Loop(_original("selectors", "DefaultSelector")())
     _start_thread(loop.run_forever)
     return loop
@@ -85,7 +84,6 @@ def start(coroutine: Coroutine[Any, Any, _T], loop: asyncio.AbstractEventLoop) -
 
 
 async def in_thread(function: Callable[[], _T]) -> _T:
-    """Runs a function on a new native thread and returns its result."""
     loop = asyncio.get_running_loop()
     ended: asyncio.Future[_T] = loop.create_future()
     results: list[_T] = []
@@ -138,7 +136,6 @@ class _Loop(asyncio.SelectorEventLoop):
     def run_in_executor(
         self, _executor: object, func: Callable[[*_Arguments], _T], *args: *_Arguments
     ) -> "asyncio.Future[_T]":
-        """Runs a function on a new native thread, ignoring the executor."""
         return self.create_task(in_thread(lambda: func(*args)))
 
     async def getaddrinfo(

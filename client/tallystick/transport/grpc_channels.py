@@ -59,13 +59,7 @@ Trust = bytes | grpc.ChannelCredentials | None
 
 
 def dial(address: str, tls: Trust, name: str = "") -> grpc.aio.Channel:
-    """Creates a gRPC channel to `address`, optionally expecting the TLS name `name`.
-
-    Args:
-        address: The node's `host:port`.
-        tls: The trusted CAs.
-        name: The name to expect in the node's certificate. Defaults to the host.
-    """
+    """Creates a gRPC channel that expects the TLS name `name`, by default the host."""
     options: tuple[tuple[str, int | str], ...]
     options = (*_OPTIONS, ("grpc.enable_http_proxy", int(not is_this_machine(address))))
     if name:
@@ -111,7 +105,6 @@ def proxy_advice(address: str) -> str:
 
 
 def _host(address: str) -> str:
-    """Returns the lowercase host of a gRPC address."""
     host = _SCHEME.sub("", address, count=1).rpartition(":")[0]
     return host.strip("[]").rstrip(".").lower()
 

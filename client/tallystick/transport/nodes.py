@@ -47,12 +47,7 @@ _Message = TypeVar("_Message", bound=Message)
 
 @dataclass(frozen=True, slots=True)
 class ReadMethod(Generic[Answer]):
-    """A read RPC's path and response decoder.
-
-    Attributes:
-        path: The RPC's full name, which read tokens sign.
-        decode: Decodes the response.
-    """
+    """A read RPC's response decoder and its full name, which read tokens sign."""
 
     path: str
     decode: Callable[[bytes], Answer]
@@ -95,7 +90,6 @@ WATCH: Final = _read_method(ledger_pb2.WatchResponse)
 
 
 def _read_metadata(token: bytes | None) -> tuple[tuple[str, bytes], ...] | None:
-    """Returns the gRPC metadata that carries a read token."""
     return None if token is None else ((METADATA_KEY, token),)
 
 
@@ -168,7 +162,6 @@ class Node:
         return await self._submitted(line, call(message, timeout=timeout))
 
     def has_link_for(self, size_bytes: int) -> bool:
-        """Whether an open direct connection can carry a message of this size."""
         return self._link is not None and self._link.takes(size_bytes)
 
     async def _submitted(
@@ -210,7 +203,6 @@ class Node:
         self._linking = self._link = None
 
     def submit_stream(self) -> "grpc.aio.StreamStreamCall[bytes, wire.SubmitResponse]":
-        """Opens a bidirectional SubmitStream call."""
         call: grpc.aio.StreamStreamMultiCallable[bytes, wire.SubmitResponse]
         call = self._channel.stream_stream(
             wire.SUBMIT_STREAM_METHOD,
@@ -222,14 +214,7 @@ class Node:
     async def ask(
         self, method: ReadMethod[Answer], request: bytes, token: bytes | None, timeout_s: float
     ) -> Answer:
-        """Sends one read request and returns the response.
-
-        Args:
-            method: The RPC to call.
-            request: The serialized request.
-            token: The read token for the request, if the RPC needs one.
-            timeout_s: The timeout.
-        """
+        """Sends one serialized read request, with a read token if the RPC needs one."""
         call: grpc.aio.UnaryUnaryMultiCallable[bytes, Answer] = self._channel.unary_unary(
             method.path, response_deserializer=method.decode
         )
@@ -350,11 +335,7 @@ class NodePool:
     """
 
     def __init__(self, endpoints: Sequence[str], tls: bytes | None) -> None:
-        """Validates the endpoints without connecting.
-
-        Args:
-            endpoints: The `host:port` client address of each node, at least one.
-            tls: The trusted CA certificates as PEM, or None to disable TLS.
+        """Validates the endpoints without connecting. `tls` is CA PEM, or None to disable TLS.
 
         Raises:
             ConfigurationError: `endpoints` is empty, or one is not `host:port`.
@@ -474,14 +455,12 @@ class NodePool:
         return True
 
     async def close(self) -> None:
-        """Closes all connections."""
         nodes, self._nodes = list(self._nodes.values()), {}
         for node in nodes:
             await node.close()
 
 
 def require_address(address: str) -> None:
-    """Raises ConfigurationError unless `address` has the form `host:port`."""
     scheme, is_url, place = address.partition("://")
     if is_url and scheme.lower() in {"http", "https"}:
         raise ConfigurationError(

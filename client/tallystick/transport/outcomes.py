@@ -130,12 +130,10 @@ class Waiting(Generic[Outcome]):
     is_lone: bool = False
 
     def succeed(self, receipt: Outcome) -> None:
-        """Resolves the future with a receipt, unless it is already done."""
         if not self.future.done():
             self.future.set_result(receipt)
 
     def fail(self, error: TallystickError) -> None:
-        """Fails the future with an error, unless it is already done."""
         if not self.future.done():
             self.future.set_exception(error)
 
@@ -183,13 +181,9 @@ class Waiting(Generic[Outcome]):
 class Step:
     """The result of one attempt, which determines how to retry.
 
-    Attributes:
-        node_failed: Whether to switch to another node.
-        not_leader: Whether the node is not the leader.
-        leader: The node's leader hint, if any.
-        retry_after_s: The delay that the node requested.
-        answered_at_ns: When the response arrived, in Unix nanoseconds.
-        in_doubt: Envelopes to look up on other nodes, each with this node's result or None.
+    `node_failed` means to switch to another node. `retry_after_s` is the delay that the node
+    requested, and `answered_at_ns` is Unix time. `in_doubt` holds envelopes to look up on other
+    nodes, each with this node's result or None.
     """
 
     node_failed: bool = False
@@ -205,10 +199,7 @@ def interpret(
 ) -> Step:
     """Applies a Submit response to its batch, and returns how to proceed.
 
-    Args:
-        batch: The envelopes that were sent. Those with a final outcome are resolved.
-        response: The node's response.
-        now_ns: When the response arrived, in Unix nanoseconds. Defaults to now.
+    Resolves envelopes with a final outcome. `now_ns` is the Unix time of arrival, by default now.
     """
     step = Step(
         retry_after_s=response.retry_after_ms / 1000,
@@ -291,7 +282,6 @@ def note_rpc_failure(batch: Iterable[Waiting[Outcome]], error: TallystickError) 
 
 
 def rpc_error(error: grpc.aio.AioRpcError, address: str) -> TallystickError:
-    """Converts a gRPC error to an SDK error."""
     message = f"{address}: {error.code().name} {error.details() or ''}".strip(" .") + "."
     if error.code() is grpc.StatusCode.UNAUTHENTICATED:
         return AccessDenied(message, advice=_UNKNOWN_ADVICE)

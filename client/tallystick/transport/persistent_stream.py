@@ -37,8 +37,6 @@ class StreamUnavailable(Exception):  # noqa: N818 - a public name; never leaves 
 
 
 class PersistentStream:
-    """A reusable SubmitStream call that carries one message at a time."""
-
     def __init__(
         self, open_call: "Callable[[], Call]", found_links: "Callable[[int], None]"
     ) -> None:
@@ -67,7 +65,6 @@ class PersistentStream:
         return asyncio.get_running_loop().time() - self._answered_s < limits.LINE_IDLE_S
 
     def answered(self) -> None:
-        """Records that the node has just responded."""
         self._answered_s = asyncio.get_running_loop().time()
 
     async def ask(self, message: bytes, timeout_s: float) -> wire.SubmitResponse:

@@ -24,30 +24,24 @@ class Backoff:
     _bound_s: float = field(init=False, default=0.0)
 
     def reset(self) -> None:
-        """Restarts the backoff from its first delay."""
         self._bound_s = 0.0
 
     def next_delay_s(self, at_least_s: float = 0.0) -> float:
-        """Returns the next delay in seconds, which is at least `at_least_s`."""
         self._bound_s = min(self._bound_s * 2 or self.first_s, self.max_s)
         share = 0.5 + self.jitter() / 2
         return max(self._bound_s * share, at_least_s * (1 + self.jitter() / 4))
 
 
 class TimeLeft:
-    """Tracks the time left until an optional deadline."""
-
     def __init__(self, deadline_s: float | None) -> None:
         self._ends_s = None if deadline_s is None else _now_s() + deadline_s
 
     @property
     def left_s(self) -> float | None:
-        """The seconds left, or None if there is no deadline."""
         return None if self._ends_s is None else self._ends_s - _now_s()
 
     @property
     def is_over(self) -> bool:
-        """Whether the deadline has passed."""
         return self._ends_s is not None and _now_s() >= self._ends_s
 
 

@@ -65,7 +65,6 @@ class MessageOutcome:
 
     @property
     def envelope_count(self) -> int:
-        """The number of envelopes that have an outcome."""
         return len(self.outcomes) // OUTCOME.size
 
     @property
@@ -115,7 +114,6 @@ class SubmitStream(Delivery[MessageOutcome]):
         self._runner: asyncio.Task[None] | None = None
 
     async def __aenter__(self) -> Self:
-        """Starts the stream, which connects when the first message is sent."""
         self._runner = asyncio.get_running_loop().create_task(self._run())
         return self
 
@@ -212,7 +210,6 @@ class SubmitStream(Delivery[MessageOutcome]):
             await asyncio.gather(writer, return_exceptions=True)
 
     async def _write(self, call: _Call) -> None:
-        """Writes each pending message to the call, in order."""
         while True:
             sent = next((each for each in self._unanswered if not each.under_way), None)
             if sent is None:

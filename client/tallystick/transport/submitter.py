@@ -47,14 +47,7 @@ class Submitter(Delivery[Receipt]):
         surroundings: Environment,
         attempt_timeout_s: float,
     ) -> None:
-        """Creates an empty queue.
-
-        Args:
-            pool: The nodes to send to.
-            lookup: Confirms one node's rejection with other nodes.
-            surroundings: The clock and source of jitter.
-            attempt_timeout_s: How long to wait for a response before trying another node.
-        """
+        """Creates an empty queue. After `attempt_timeout_s` of silence, another node is tried."""
         super().__init__(pool, surroundings, attempt_timeout_s)
         self._lookup = lookup
         self._queue: deque[Waiting[Receipt]] = deque()
@@ -69,7 +62,6 @@ class Submitter(Delivery[Receipt]):
 
     @property
     def is_closed(self) -> bool:
-        """Whether `close` has been called."""
         return self._closed
 
     async def submit(self, stored: Sendable, deadline_s: float | None = None) -> Receipt:
@@ -95,12 +87,7 @@ class Submitter(Delivery[Receipt]):
         return self.enqueue(stored, give_up_at)
 
     def enqueue(self, stored: Sendable, give_up_at: float) -> asyncio.Future[Receipt]:
-        """Queues an envelope regardless of the size limit, and returns its future.
-
-        Args:
-            stored: The envelope.
-            give_up_at: The deadline, in event loop time.
-        """
+        """Queues an envelope regardless of the size limit. `give_up_at` is event loop time."""
         future: asyncio.Future[Receipt] = asyncio.Future()
         waiting = Waiting(stored, future, give_up_at, is_lone=self._pool.is_lone)
         if self._closed:

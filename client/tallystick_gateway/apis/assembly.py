@@ -26,8 +26,6 @@ class _Fragments(list[str]):
 
 
 class Assembly:
-    """A response that grows chunk by chunk."""
-
     def __init__(self) -> None:
         self._head: Json = {}
         self._choices: dict[int, Json] = {}

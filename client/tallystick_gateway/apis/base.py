@@ -253,7 +253,6 @@ class Api(ABC):
         """Returns a reader for one response."""
 
     def error_body(self, error: ApiError) -> Json:
-        """Returns an error in this API's format."""
         return error.body
 
     def _route(self, model: object, routes: Mapping[str, Route]) -> tuple[str, Route]:
@@ -269,7 +268,6 @@ class Api(ABC):
 
 
 def model_not_found(model: str) -> ApiError:
-    """Returns the error for a model that is not sold here."""
     message = f"The model {model[:100]!r} does not exist: see /v1/models."
     return ApiError(404, "model_not_found", message, param="model")
 
@@ -315,10 +313,7 @@ def _check_tool_choice(given: Json, builder: Builder, fields: Json) -> None:
 class Summary:
     """What a response says about its charge.
 
-    Attributes:
-        usage: What was used.
-        cost: What was charged, as a decimal number.
-        details: The response's `tallystick` object.
+    `cost` is a decimal number, and `details` is the response's `tallystick` object.
     """
 
     usage: Usage
@@ -327,12 +322,10 @@ class Summary:
 
     @property
     def output_tokens(self) -> int:
-        """The sum of the output meters."""
         return sum(count for meter, count in self.usage if meter.group is Group.OUTPUT_TOKENS)
 
     @property
     def cache_write_tokens(self) -> int:
-        """The sum of the meters for cache writes."""
         return sum(count for meter, count in self.usage if meter.name.startswith("CACHE_WRITE"))
 
 
@@ -428,7 +421,6 @@ class Reader(ABC):
 
 
 def without_cost(usage: Json) -> Json:
-    """Returns a usage object without what the upstream charges the provider."""
     return {name: value for name, value in usage.items() if not name.startswith("cost")}
 
 

@@ -134,8 +134,6 @@ class ChoicesApi(Api):
 
 
 class Chat(ChoicesApi):
-    """`/v1/chat/completions`."""
-
     path = "chat/completions"
     required = ("messages",)
     rules: ClassVar[Schema] = {
@@ -166,7 +164,6 @@ class Chat(ChoicesApi):
             request.fields["thinking_budget"] = request.thinking_tokens = budget
 
     def reader(self, request: Request, tracker: UsageTracker) -> "ChatReader":
-        """See `Api`."""
         return ChatReader(request, tracker)
 
 
@@ -192,7 +189,6 @@ class ChatReader(Reader):
         self._ended: list[Json] | None = None  # those that the client of a cut stream has
 
     def read_event(self, data: bytes) -> bytes:
-        """See `Reader`."""
         if data == DONE:
             self.is_done, self.is_complete = True, bool(self._is_finished or self._usage)
             return b""
@@ -207,7 +203,6 @@ class ChatReader(Reader):
         return self._forward(chunk, finishes=finishes)
 
     def read_body(self, data: bytes) -> bytes:
-        """See `Reader`."""
         body = parse_response(data)
         self.count(body, is_whole=True)
         if type(body.get("choices")) is not list:
@@ -257,7 +252,6 @@ class ChatReader(Reader):
         return finishes
 
     def end_stream(self, summary: Summary) -> bytes:
-        """See `Reader`."""
         last, events = self._held_back or self._empty_chunk(), b""
         if self._request.wants_usage:
             events = data_event(last) if self._held_back else b""
@@ -266,12 +260,10 @@ class ChatReader(Reader):
         return events + data_event({**last, "tallystick": summary.details}) + _DONE_EVENT
 
     def fail_stream(self, error: ApiError, details: Json) -> bytes:
-        """See `Reader`."""
         held_back = data_event(self._held_back) if self._held_back else b""
         return held_back + data_event({**error.body, "tallystick": details})
 
     def cut(self) -> None:
-        """See `Reader`."""
         self._ended = self._released[: self._released_before]
 
     def cut_stream(self, _: ApiError, summary: Summary) -> bytes:
@@ -285,7 +277,6 @@ class ChatReader(Reader):
         return self.end_stream(summary)
 
     def response(self) -> Json:
-        """See `Reader`."""
         if self._assembly is None:
             return self._body
         return self._assembly.response(is_chat=self.is_chat)

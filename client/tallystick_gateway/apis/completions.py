@@ -12,8 +12,6 @@ from tallystick_gateway.json_codec import Json
 
 
 class Completions(ChoicesApi):
-    """`/v1/completions`."""
-
     path = "completions"
     required = ("prompt",)
     rules: ClassVar[Schema] = {
@@ -32,13 +30,10 @@ class Completions(ChoicesApi):
             raise schema.expected("prompt", f"at most {limits.MAX_CHOICES} choices in all")
 
     def reader(self, request: Request, tracker: UsageTracker) -> "CompletionReader":
-        """See `Api`."""
         return CompletionReader(request, tracker)
 
 
 class CompletionReader(ChatReader):
-    """Reads a text completion."""
-
     is_chat = False
 
     def _text_of(self, choice: Json, index: int) -> str:

@@ -24,8 +24,6 @@ _DATA: Final = re.compile(rb'"data"\s*:\s*(?=\[)')
 
 
 class Embeddings(Api):
-    """`/v1/embeddings`."""
-
     path = "embeddings"
     generates = False
     required: ClassVar[tuple[str, ...]] = ("input",)
@@ -45,7 +43,6 @@ class Embeddings(Api):
             raise schema.expected(self.required[0], f"at most {limits.MAX_INPUTS:,} items")
 
     def reader(self, request: Request, tracker: UsageTracker) -> "InputOnlyReader":
-        """See `Api`."""
         return InputOnlyReader(request, tracker)
 
 
@@ -75,7 +72,6 @@ class InputOnlyReader(Reader):
     _is_array = False  # SGLang reranks into a bare array, which has no place for the cost
 
     def read_body(self, data: bytes) -> bytes:
-        """See `Reader`."""
         self._is_array = data.startswith(b"[") and self._request.api.path == Rerank.path
         body = self._body = _parse_around_vectors(
             b'{"results":%s}' % data if self._is_array else data
@@ -91,7 +87,6 @@ class InputOnlyReader(Reader):
         return b""
 
     def response_body(self, summary: Summary, paid_share: float = 1.0) -> bytes:
-        """See `Reader`."""
         if self._is_array:
             return dumps(self._truncated(self._body, paid_share)["results"])
         return super().response_body(summary, paid_share)

@@ -123,8 +123,6 @@ def _context_edit(builder: Builder, value: object, path: str) -> object:
 
 
 class Messages(Api):
-    """`/v1/messages`."""
-
     path = "messages"
     required = ("messages",)
     keep_alive = named_event({"type": "ping"})
@@ -173,7 +171,6 @@ class Messages(Api):
         return found
 
     def reader(self, request: Request, tracker: UsageTracker) -> "MessageReader":
-        """See `Api`."""
         return MessageReader(request, tracker)
 
     def error_body(self, error: ApiError) -> Json:
@@ -194,7 +191,6 @@ class MessageReader(Reader):
         self._blocks: dict[str, tuple[Json, list[Json]]] = {}  # each with its deltas, by index
 
     def read_event(self, data: bytes) -> bytes:
-        """See `Reader`."""
         event = {"type": "done"} if data == DONE else parse_response(data)
         kind = event.get("type")
         if kind == "error" or event.get("error") or {"code", "message"} <= event.keys():
@@ -225,7 +221,6 @@ class MessageReader(Reader):
         return named_event(event) if self._request.is_stream else b""
 
     def read_body(self, data: bytes) -> bytes:
-        """See `Reader`."""
         body = parse_response(data)
         if body.get("error"):
             raise upstream_error(self._request.route, self._request.model, body)
@@ -238,16 +233,13 @@ class MessageReader(Reader):
         return b""
 
     def end_stream(self, summary: Summary) -> bytes:
-        """See `Reader`."""
         own = {"usage": self._final_usage(summary), "tallystick": summary.details}
         return named_event({**self._last_delta, **own}) + named_event({"type": "message_stop"})
 
     def fail_stream(self, error: ApiError, details: Json) -> bytes:
-        """See `Reader`."""
         return named_event({**self._request.api.error_body(error), "tallystick": details})
 
     def response(self) -> Json:
-        """See `Reader`."""
         content = [_assembled(*each) for each in self._blocks.values()]
         body = {**self._body, **self._last_delta["delta"]}
         return {**body, "content": content} if content else body

@@ -132,8 +132,6 @@ def _item(builder: Builder, value: object, path: str) -> object:
 
 
 class Responses(Api):
-    """`/v1/responses`."""
-
     path = "responses"
     cap_field = "max_output_tokens"
     required = ("input",)
@@ -161,7 +159,6 @@ class Responses(Api):
         request.fields["store"] = False
 
     def reader(self, request: Request, tracker: UsageTracker) -> "ResponseReader":
-        """See `Api`."""
         return ResponseReader(request, tracker)
 
 
@@ -176,7 +173,6 @@ class ResponseReader(Reader):
         self._sequence_number = -1
 
     def read_event(self, data: bytes) -> bytes:
-        """See `Reader`."""
         if data == DONE:
             self.is_done = True
             return b""
@@ -213,7 +209,6 @@ class ResponseReader(Reader):
             self._item_has_deltas = False
 
     def read_body(self, data: bytes) -> bytes:
-        """See `Reader`."""
         body = parse_response(data)
         if type(body.get("output")) is not list and not body.get("error"):
             raise malformed_response()
@@ -225,13 +220,11 @@ class ResponseReader(Reader):
         return b""
 
     def end_stream(self, summary: Summary) -> bytes:
-        """See `Reader`."""
         own = {"usage": self._final_usage(summary), "tallystick": summary.details}
         response = {**self._body, "model": self._request.model, **own}
         return named_event({**self._last_event, "response": response})
 
     def fail_stream(self, error: ApiError, details: Json) -> bytes:
-        """See `Reader`."""
         reason = {"code": error.code, "message": error.message}
         if self.failed_in_stream:
             own: Json = {"error": reason, "output": [], "usage": None, "tallystick": details}
@@ -242,7 +235,6 @@ class ResponseReader(Reader):
         return named_event({**event, "param": error.param, **error.body, "tallystick": details})
 
     def response(self) -> Json:
-        """See `Reader`."""
         return {**self._body, "output": self._body.get("output") or self._items}
 
     def _end(self, event: Json) -> None:

@@ -85,7 +85,6 @@ Schema: TypeAlias = Mapping[str, Rule]
 
 
 def expected(path: str, what: str) -> ApiError:
-    """Returns the error for a value of the wrong type."""
     return invalid_request(path, f"Invalid {path}. Expected {what}.")
 
 
@@ -161,13 +160,10 @@ def refuse(remedy: str, *harmless: object) -> Rule:
 
 
 def nested(schema: Schema) -> Rule:
-    """Returns a rule for an object."""
     return lambda builder, value, path: builder.rebuild(value, schema, path)
 
 
 def array(item: Rule) -> Rule:
-    """Returns a rule for an array."""
-
     def rule(builder: Builder, value: object, path: str) -> object:
         if type(value) is not list:
             raise expected(path, "an array")

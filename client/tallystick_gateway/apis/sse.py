@@ -63,7 +63,6 @@ def _data_of(block: bytes) -> bytes:
 
 
 def data_event(value: object) -> bytes:
-    """Serializes an event without a name."""
     return b"data: " + dumps(value) + b"\n\n"
 
 

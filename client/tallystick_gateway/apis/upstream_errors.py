@@ -44,14 +44,10 @@ _KEY: Final = re.compile(r"\b(sk-|Bearer )[\w*.-]{6,}")
 def upstream_error(
     route: Route, model: str, body: Json, status: int | None = None, retry_after: str = ""
 ) -> UpstreamError:
-    """Returns the client's error.
+    """Returns the client's error for an upstream error response or event.
 
-    Args:
-        route: The route that was called.
-        model: Its name, which replaces the server's name for the model.
-        body: The error response or event.
-        status: The HTTP status; None for an error inside a 200 response.
-        retry_after: The server's Retry-After header.
+    `model`, the route's name, replaces the server's name for the model. `status` is None for an
+    error inside a 200 response. `retry_after` is the server's Retry-After header.
     """
     error = as_object(body.get("error")) or body
     texts = (error.get("message"), body.get("error"), body.get("detail"))

@@ -94,12 +94,8 @@ class Charge:
 class Hold:
     """The hold of one call. `settle` must be called exactly once.
 
-    Attributes:
-        id: Its id on the ledger.
-        payer: Who pays.
-        amount: How much it holds, in minor units.
-        renew_at: When to extend its lifetime, in loop time.
-        serve_until: When to stop serving if that has failed, in loop time.
+    `amount` is in minor units. In loop time, `renew_at` is when to extend its lifetime, and
+    `serve_until` when to stop serving if that has failed.
     """
 
     def __init__(
@@ -182,11 +178,7 @@ class Hold:
 
 
 class Holds:
-    """The holds of one gateway.
-
-    Attributes:
-        uncharged: How many calls the ledger refused to charge.
-    """
+    """The holds of one gateway. `uncharged` counts the calls that the ledger refused to charge."""
 
     def __init__(
         self, client: AsyncClient, account: AccountId, journal: Journal, queue: WaitQueue
@@ -208,7 +200,6 @@ class Holds:
 
     @property
     def is_unreachable(self) -> bool:
-        """Whether the ledger is known not to answer."""
         return not self._reachable.is_set()
 
     @property
@@ -379,7 +370,6 @@ class Holds:
         return task.result() if done else None
 
     def count_uncharged(self, hold: HoldId, error: Exception) -> None:
-        """Logs and counts a call that cannot be charged."""
         self.uncharged += 1
         _LOG.error("The hold %s was not charged: %s", hold.hex(), error)
 
@@ -442,10 +432,7 @@ class Holds:
     ) -> Receipt | None:
         """Ends a hold, however many attempts that takes. Returns the receipt of the capture.
 
-        Args:
-            hold: The hold.
-            capture: Charges it; None to release it.
-            until_ns: Until when the ledger may still create it.
+        A `capture` of None releases it. The ledger may still create the hold until `until_ns`.
         """
         pause_s, receipt = limits.FIRST_PAUSE_S, None
         while True:

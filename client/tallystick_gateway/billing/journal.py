@@ -39,8 +39,6 @@ _TEST_WRITE: Final = " " * 8_192  # without a newline, so a reader ignores it
 
 @dataclass(frozen=True, slots=True)
 class Used:
-    """A call's usage, and who counted it."""
-
     usage: Usage
     source: CaptureSource = CaptureSource.PROVIDER_REPORTED
 
@@ -76,11 +74,7 @@ class OpenHold:
 
 
 class Journal:
-    """The open holds of one gateway, in memory and on disk.
-
-    Attributes:
-        is_new: Whether there was no file.
-    """
+    """The open holds of one gateway, in memory and on disk. `is_new` if there was no file."""
 
     def __init__(self, path: Path) -> None:
         """Reads the file if there is one. Call `compact` before the first write.
@@ -194,7 +188,6 @@ class Journal:
         return self._is_full
 
     def close(self) -> None:
-        """Closes the file."""
         if self._file >= 0:
             os.close(self._file)
             self._file = -1

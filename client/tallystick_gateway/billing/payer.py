@@ -37,12 +37,10 @@ class Payer:
 
 @dataclass(frozen=True, slots=True)
 class Allowance:
-    """The most that a payer's next hold can be.
+    """The most that a payer's next hold can be, in minor units.
 
-    Attributes:
-        amount: In minor units.
-        after_holds: The same once the payer's running calls have released their holds.
-        source: What bounds it, for a message, such as "The available balance".
+    `after_holds` is the same once the payer's running calls have released their holds. `source`
+    names the bound for a message, such as "The available balance".
     """
 
     amount: int
@@ -56,12 +54,8 @@ async def read_allowance(
     """Returns the tightest bound that the gateway's keys may read; None if they can read none.
 
     A SPEND key reads the balance and the limits. Under a mandate, only the mandate is readable.
-
-    Args:
-        client: Signs with the provider's key.
-        payer: The customer.
-        payee: The gateway's account.
-        held: What the payer's running calls hold.
+    `client` signs with the provider's key, `payee` is the gateway's account, and `held` is what the
+    payer's running calls hold.
     """
     deadline_s = limits.PROBE_DEADLINE_S
     bounds: list[tuple[int, int, str]] = []

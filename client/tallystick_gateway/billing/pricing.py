@@ -61,15 +61,10 @@ _PriceTable = dict[str, dict[Meter, int]]
 
 @dataclass(slots=True)
 class Pricing:
-    """The prices of one call.
+    """The prices of one call, from the quote that its hold's terms name, or else the rate card.
 
-    Attributes:
-        terms: The terms of its hold.
-        meters: The ledger's name for each meter that has a price.
-        quote: The quote that the terms name, if they name one.
-        card: The rate card that they name otherwise.
-        is_redeemed: Whether the ledger has the quote, so that holds need not carry it.
-        quote_hex: The quote as the journal stores it; empty for a rate card.
+    `meters` are those that have a price. If `is_redeemed`, the ledger has the quote, so holds need
+    not carry it. `quote_hex` is for the journal, and empty for a rate card.
     """
 
     terms: CardTerms
@@ -173,9 +168,7 @@ class Quotes:
     async def load(self, routes: Mapping[str, Route], names: list[tuple[NameKind, str]]) -> None:
         """Replaces all prices with those of `routes`. After an error, the old prices still apply.
 
-        Args:
-            routes: All routes, by name.
-            names: The names of the models and meters in their prices.
+        `names` are those of the models and meters in the prices.
 
         Raises:
             InvalidArgument: A price is not an amount of the unit.
@@ -196,13 +189,10 @@ class Quotes:
     def pricing(
         self, route: str, customer: PrincipalId, discount: int = 0, *, is_single: bool = False
     ) -> Pricing:
-        """Returns a route's prices for a customer.
+        """Returns a route's prices for the customer who may redeem the quote.
 
-        Args:
-            route: The route's name.
-            customer: Who may redeem the quote.
-            discount: The customer's discount, in basis points.
-            is_single: Whether to leave other models out, for a quote that travels in a header.
+        `discount` is in basis points. `is_single` leaves other models out, for a quote that travels
+        in a header.
         """
         period = time.time_ns() // _QUOTE_PERIOD_NS
         key = customer, route, discount, is_single, period

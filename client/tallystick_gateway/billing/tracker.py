@@ -36,15 +36,10 @@ def estimate_output(chunks: int, size_bytes: int) -> int:
 
 @dataclass(slots=True)
 class _Count:
-    """Output of one choice or of all, with the latest report about it.
+    """Output of one choice or of all, a text per chunk, with the latest report about it.
 
-    Attributes:
-        texts: Each chunk's text.
-        size_bytes: Their total size.
-        reported: The report's output meters.
-        reported_tokens: Their sum.
-        covered_chunks: How many of `texts` the report covers.
-        covered_bytes: Their total size.
+    `reported` has the report's output meters, and the `covered_` fields say how much of `texts` it
+    covers.
     """
 
     texts: list[str] = field(default_factory=list)
@@ -120,7 +115,6 @@ class UsageTracker:
         self._is_frozen = self._has_skipped = False
 
     def add_output(self, text: str, choice: int = 0) -> None:
-        """Counts the text of one chunk."""
         self.chunks += 1
         if self._is_frozen:
             self._has_skipped = True
@@ -134,7 +128,6 @@ class UsageTracker:
             count.size_bytes += size
 
     def finish_choice(self, choice: int) -> None:
-        """Records that a choice has its finish reason."""
         if choice not in self._finished and len(self._finished) < self._choice_count:
             self._finished.append(choice)
 
@@ -164,7 +157,6 @@ class UsageTracker:
 
     @property
     def has_output(self) -> bool:
-        """Whether the model has produced anything."""
         return self.chunks > 0
 
     @property
@@ -197,11 +189,9 @@ class UsageTracker:
         return [text for each in counts if (text := "".join(each.texts[each.covered_chunks :]))]
 
     def used(self, prompt_tokens: int | None = None, uncounted_tokens: int | None = None) -> Used:
-        """Returns the usage so far.
+        """Returns the usage so far, given any better estimates of what the server has not counted.
 
-        Args:
-            prompt_tokens: A better estimate of the prompt, if the server has not counted it.
-            uncounted_tokens: A better estimate of `uncounted_texts`.
+        `uncounted_tokens` is for `uncounted_texts`.
         """
         reading = self._reading()
         if uncounted_tokens is None:

@@ -69,12 +69,9 @@ _KNOWN: Final = frozenset(
 
 @dataclass(frozen=True, slots=True)
 class Report:
-    """The counts in one usage object.
+    """The disjoint input and output meters in one usage object; None if missing or invalid.
 
-    Attributes:
-        prompt: Disjoint input meters; None if the prompt count is missing or invalid.
-        output: Disjoint output meters; None likewise.
-        unknown_fields: Names of the fields that have a value and that this reader does not know.
+    `unknown_fields` have a value but are not known to this reader.
     """
 
     prompt: Counts | None

@@ -35,10 +35,8 @@ _ABOUT_PRICES: Final = (CardRefused, QuoteRefused, CapExceeded)
 class _Account:
     """The queue of one paying account.
 
-    Attributes:
-        active: Open holds and RESERVEs in flight.
-        ended: How many holds have ended.
-        refusal: The latest refusal for lack of money.
+    `active` counts open holds and RESERVEs in flight, and `ended` the holds that have ended.
+    `refusal` is the latest for lack of money.
     """
 
     def __init__(self) -> None:
@@ -79,14 +77,7 @@ class _Account:
 
 @dataclass(frozen=True, slots=True)
 class _Refusal:
-    """A cached refusal.
-
-    Attributes:
-        error: What the ledger returned.
-        amount: The amount that it refused.
-        ended: How many of the account's holds had ended by then.
-        refused_at: When, in loop time.
-    """
+    """A cached refusal, in loop time. `ended` counts the account's holds that had ended by then."""
 
     error: RecordRefused
     amount: int
@@ -95,8 +86,6 @@ class _Refusal:
 
 
 class WaitQueue:
-    """One queue for each paying account."""
-
     def __init__(self, *, limits_report_holds: bool = True) -> None:
         """`limits_report_holds`: whether a refusal by a limit says if holds are the cause."""
         self._accounts: dict[AccountId, _Account] = {}
@@ -106,7 +95,6 @@ class WaitQueue:
 
     @property
     def waiting(self) -> int:
-        """How many calls wait."""
         return sum(each.waiting for each in [*self._accounts.values()])
 
     async def reserve(
@@ -120,12 +108,8 @@ class WaitQueue:
     ) -> _T:
         """Creates a hold, and waits if this gateway's own holds have the money.
 
-        Args:
-            account: The paying account. Call `hold_ended` with it when the hold has ended.
-            reserve: Sends the RESERVE; called again after each wait.
-            timeout_s: How long to wait at most.
-            spender: Identifies whose limits apply.
-            amount: The size of the hold.
+        `reserve` sends the RESERVE, again after each wait. `spender` identifies whose limits apply.
+        Call `hold_ended` with the paying `account` when the hold has ended.
 
         Raises:
             FundsBusy: The money was not released in time.

@@ -50,8 +50,6 @@ class _Disconnected(Exception):  # noqa: N818 - not an error of the gateway
 
 
 class _Exchange:
-    """One request, with its response."""
-
     def __init__(self, scope: Scope, receive: Receive, responder: Responder) -> None:
         self.scope = scope
         self.headers = Headers(scope=scope)
@@ -99,8 +97,6 @@ class _Exchange:
 
 
 class Application:
-    """The gateway's endpoints."""
-
     def __init__(self, service: Service, upstreams: Upstreams, keys: ApiKeys) -> None:
         settings = service.settings
         self._service = service

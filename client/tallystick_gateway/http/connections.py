@@ -38,7 +38,6 @@ class IdleConnections:
         self._used: dict[Connection, float] = {}
 
     def add(self, connection: "Connection", *, has_served: bool) -> None:
-        """Marks a connection as idle from now on."""
         self.remove(connection)
         if len(self._unused) + len(self._used) >= self._capacity:
             # A flood evicts its own connections, but never the last few, which may be new clients'.
@@ -47,7 +46,6 @@ class IdleConnections:
         (self._used if has_served else self._unused)[connection] = connection.loop.time()
 
     def remove(self, connection: "Connection") -> None:
-        """Marks a connection as busy or closed."""
         self._unused.pop(connection, None)
         self._used.pop(connection, None)
 
@@ -66,8 +64,6 @@ class IdleConnections:
 
 
 class Connection(HttpToolsProtocol):
-    """One client connection."""
-
     def __init__(self, idle: IdleConnections, *args: Any, **kwargs: Any) -> None:  # noqa: ANN401
         super().__init__(*args, **kwargs)
         self.app_state = {**self.app_state, CONNECTION: self}
@@ -92,12 +88,10 @@ class Connection(HttpToolsProtocol):
             self._mark_idle()
 
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
-        """Starts as idle."""
         super().connection_made(transport)
         self._mark_idle()
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """Forgets the connection."""
         self._idle.remove(self)
         self._cancel_stall_timer()
         super().connection_lost(exc)
@@ -191,7 +185,6 @@ class Connection(HttpToolsProtocol):
         self._stalled = self.loop.call_later(limits.CLIENT_TIMEOUT_S, self.transport.abort)
 
     def resume_writing(self) -> None:
-        """See `pause_writing`."""
         super().resume_writing()
         self._cancel_stall_timer()
 

@@ -48,8 +48,6 @@ _TIMER_SLACK_S: Final = 0.002  # uvloop's clock has milliseconds
 
 
 class Relay:
-    """One call."""
-
     def __init__(
         self,
         service: Service,
@@ -96,8 +94,7 @@ class Relay:
     async def run(self, on_abandoned: Callable[[], None]) -> None:
         """Relays the response, and settles the hold.
 
-        Args:
-            on_abandoned: Called if a disconnect before any output cancels the upstream request.
+        Calls `on_abandoned` if a disconnect before any output cancels the upstream request.
         """
         self._responder.headers["x-tallystick-hold"] = self._call.hold.id.hex()
         if self._caller.payment is not None:

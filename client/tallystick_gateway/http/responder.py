@@ -19,9 +19,7 @@ _STREAM_HEADERS: Final = {
 class Responder:
     """One response. After it has ended, or its client has left, writes do nothing.
 
-    Attributes:
-        headers: Headers to send with it, whatever its status.
-        has_started: Whether the status line has been sent.
+    `headers` are sent whatever the status. `has_started` once the status line is sent.
     """
 
     def __init__(self, send: Send, metrics: Metrics) -> None:
@@ -52,7 +50,6 @@ class Responder:
     async def json(
         self, status: int, body: bytes, headers: Mapping[str, str] | None = None
     ) -> None:
-        """Sends a whole response."""
         own = {"content-type": "application/json", "content-length": str(len(body))}
         await self._start(status, own | dict(headers or {}))
         await self.write(body, is_last=True)

@@ -163,7 +163,6 @@ class AuditedPair:
 
     @property
     def faults(self) -> list[Payment]:
-        """The faulty cross-ledger payments in both directions."""
         return [payment for each in self.directions for payment in each.faults]
 
 

@@ -90,7 +90,6 @@ def backup(
 
 
 def _add_from(node: Path, directory: Path) -> Report:
-    """Appends the log of a stopped node to the backup."""
     try:
         identity = NodeIdentity.load(node, NodeConfig.load(node).raft_id)
         found = _open(directory, identity.genesis)

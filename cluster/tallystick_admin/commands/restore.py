@@ -188,7 +188,6 @@ def _survey(
 
 
 def _state(found: Backup, notes: Sequence[Note], audited: Audited) -> str:
-    """Describes the state of the restore decision and the next step."""
     last = found.contents.next_sequence - 1
     if not notes or not _is_here(found, notes[-1]):
         return f"The backup is complete up to record {last:,}. Nothing was restored."

@@ -53,22 +53,12 @@ _GIVING_BACK: Final = frozenset({Cause.REFUND, Cause.DISPUTE, Cause.REPRICE})
 
 @dataclass(slots=True)
 class Held:
-    """A hold that funds a cross-ledger payment, and its final state.
+    """A hold that funds a cross-ledger payment, and its state at the end of the log.
 
-    Attributes:
-        hold: The hold ID.
-        sequence: The sequence number of the RESERVE record.
-        timestamp_ns: The time of the RESERVE record.
-        payer_account: The payer's account.
-        agent_account: The relayer's account.
-        maximum: The amount held, in the payer's minor units.
-        expires_at_ns: When the hold expires.
-        destination: The remote payee and the amount to deliver.
-        status: The hold's status at the end of the log.
-        ended_at: The sequence number of the CAPTURE or RELEASE, or 0.
-        charged: The amount captured.
-        delivered: The sequence number on the other ledger that the capture cites.
-        reason: The reason code of the RELEASE.
+    `sequence` and `timestamp_ns` are the RESERVE's, and `agent_account` is the relayer's. Amounts
+    are in the payer's minor units. `ended_at` is the sequence number of the CAPTURE or RELEASE, or
+    0. `delivered` is the one on the other ledger that the capture cites, and `reason` the RELEASE's
+    code.
     """
 
     hold: HoldId
@@ -87,8 +77,6 @@ class Held:
 
 
 class Opened(NamedTuple):
-    """An account's owner and unit."""
-
     owner: PrincipalId
     unit: UnitId
 
@@ -109,13 +97,9 @@ class Filed(NamedTuple):
 class Extract:
     """The holds, accounts, units and transfers of one ledger that the audit needs.
 
-    Attributes:
-        ledger_id: The ledger's ID.
-        last_sequence: The sequence number of the last record in the log.
-        holds: The holds that have a destination, in log order.
-        accounts: All accounts except grant accounts, which transfers and holds cannot use.
-        units: Each unit's symbol and decimal places.
-        refunded: The amounts refunded, by the sequence number of the original payment.
+    `holds` are those with a destination, in log order. `accounts` omits grant accounts, which
+    transfers and holds cannot use. `units` has symbols and decimal places. `refunded` is by the
+    original payment's sequence number.
     """
 
     def __init__(self, ledger_id: LedgerId, file: IO[bytes]) -> None:
@@ -129,7 +113,6 @@ class Extract:
         self._file = file
 
     def add(self, block: bytes, applied: Applied) -> None:
-        """Adds the successful records and effects of one executed block."""
         results, effects = applied.results, memoryview(applied.effects)
         first, place = applied.first_sequence, 0
         for envelope, (principal,), (effect_count,) in zip(
@@ -161,7 +144,6 @@ class Extract:
     def _record(
         self, envelope: Envelope, signer: PrincipalId, index: int, sequence: int, at_ns: int
     ) -> None:
-        """Processes one successfully executed record."""
         records, start = envelope.records, index * RECORD_BYTES
         kind, cont_count, hold = _HEAD.unpack_from(records, start)
         data = bytes(records[start : start + RECORD_BYTES * (1 + cont_count)])

@@ -37,8 +37,6 @@ _MIN_HOLD_REFERENCE: Final = 1 << 64
 
 
 class Verdict(Enum):
-    """The audit's classification of a cross-ledger payment."""
-
     ARRIVED = "arrived"
     CAME_BACK = "came back"
     UNDER_WAY = "under way"
@@ -58,18 +56,11 @@ class Fault(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Paid:
-    """A transfer on the destination ledger whose reference may be a hold ID.
+    """A transfer on the destination ledger whose reference, `hold`, may be a hold ID.
 
-    Attributes:
-        hold: The transfer's reference.
-        sequence: The transfer's sequence number.
-        timestamp_ns: The transfer's time on the destination ledger.
-        owner: The owner of the debited account.
-        unit: The unit of the debited account.
-        amount: The amount, in minor units.
-        is_mark: Whether both accounts have the same owner.
-        misfit: How the transfer differs from the hold's destination. Empty if it matches, or if
-            there is no such hold.
+    `owner` and `unit` are the debited account's, and `amount` is in minor units. `is_mark` means
+    both accounts have the same owner. `misfit` says how it differs from the hold's destination, and
+    is empty if it matches or there is no such hold.
     """
 
     hold: HoldId
@@ -84,16 +75,11 @@ class Paid:
 
 @dataclass(frozen=True, slots=True)
 class Payment:
-    """A cross-ledger payment: its hold, matching transfers and verdict.
+    """A cross-ledger payment: its hold, the relayer's transfers and the verdict.
 
-    Attributes:
-        held: The hold on the payer's ledger.
-        verdict: The payment's outcome.
-        fault: The kind of fault, if the verdict is FAULT.
-        paid: The relayer's transfers for the hold.
-        unit: The payee account's unit, or None if the other log has no such account.
-        refunded_there: The payee's refunds to the relayer, in the payee's minor units.
-        refunded_here: The relayer's refunds to the payer, in the payer's minor units.
+    `fault` is set if the verdict is FAULT. `unit` is the payee account's, or None if the other log
+    lacks it. `refunded_there` is from payee to relayer and `refunded_here` from relayer to payer,
+    each in that ledger's minor units.
     """
 
     held: Held
@@ -113,13 +99,9 @@ class Payment:
 
 @dataclass(slots=True)
 class Total:
-    """The count and summed amounts of a group of payments.
+    """The count and sums of a group of payments. `held` and `charged` are in payer's minor units.
 
-    Attributes:
-        count: The number of payments.
-        held: The total held, in the payer's minor units.
-        charged: The total that the relayer captured.
-        amounts: The totals due to payees, by unit. None is the key for unknown accounts.
+    `amounts` are due to payees, by unit, with None for unknown accounts.
     """
 
     count: int = 0
@@ -173,17 +155,14 @@ class Direction:
     units: Mapping[UnitId, tuple[str, int]]
 
     def having(self, verdict: Verdict) -> list[Payment]:
-        """Returns the payments with the given verdict."""
         return [each for each in self.payments if each.verdict is verdict]
 
     @property
     def faults(self) -> list[Payment]:
-        """The payments with the verdict FAULT."""
         return self.having(Verdict.FAULT)
 
     @property
     def refunds_due(self) -> list[Payment]:
-        """The payments for which the relayer still owes the payer a refund."""
         return [each for each in self.payments if each.refund_due]
 
     @property
@@ -193,7 +172,6 @@ class Direction:
 
 
 def judge(here: Extract, there: Extract) -> Direction:
-    """Reconciles the payments from the ledger `here` to the ledger `there`."""
     comparison = _Comparison(here, there)
     payments = [comparison.payment(held) for held in comparison.holds.values()]
     agents: dict[AccountId, RelayerAccount] = {}
@@ -245,7 +223,6 @@ class _Comparison:
                 self._newest_cited[cited.owner] = newest
 
     def payment(self, held: Held) -> Payment:
-        """Matches a hold with its transfers and returns the classified payment."""
         cited, owners = self._cited(held), self._owners[self._agent(held)]
         paid = tuple(
             each

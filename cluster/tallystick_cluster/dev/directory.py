@@ -44,11 +44,9 @@ class DevMarket:
 
     @property
     def gateway(self) -> Path:
-        """The gateway's directory."""
         return self.directory / "gateway"
 
     def owner(self, name: str) -> Signer:
-        """Returns the signer for a principal's OWNER key."""
         return read_key_file(self.directory / KEYS_DIRECTORY / f"{name}.key").signer()
 
     def client(self) -> Client:

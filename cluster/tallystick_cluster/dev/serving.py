@@ -26,11 +26,9 @@ _MAX_OUTPUT: Final = 4_096
 
 @dataclass(frozen=True, slots=True)
 class Upstream:
-    """A model server's URL and API key variable. An empty URL selects the demo model.
+    """A model server's base URL, ending in `/v1`, or "" for the demo model.
 
-    Attributes:
-        url: The base URL, ending in `/v1`, or "" for the demo model.
-        secret_variable: The environment variable that holds the API key, or "".
+    `secret_variable` is the environment variable with its API key, or "".
     """
 
     url: str = ""
@@ -42,11 +40,7 @@ def settings_of(
 ) -> tuple[Settings, str]:
     """Sets up the gateway and returns its settings and the demo model's address.
 
-    Args:
-        place: The development directory.
-        upstream: The model server.
-        prices: Each model's prices, by meter.
-        listen: The gateway's address, as HOST:PORT.
+    `prices` are by model and meter. `listen` is HOST:PORT.
     """
     demo = "" if upstream.url else free_addresses(1)[0]
     routes = {

@@ -60,7 +60,6 @@ class Usage:
 
     @property
     def tokens(self) -> int:
-        """The sum of context and generated tokens."""
         return self.context_tokens + self.generated_tokens
 
 

@@ -52,15 +52,9 @@ class Trace(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Arrival:
-    """One request of a trace, with its arrival time and token counts.
+    """One request of a trace. `number` is its row, starting at 1.
 
-    Attributes:
-        trace: The source trace.
-        number: Row in the trace, starting at 1.
-        at_ms: Arrival time, relative to the trace's first request.
-        input_tokens: Uncached input tokens.
-        cached_tokens: Cached input tokens.
-        output_tokens: Generated tokens.
+    `at_ms` is relative to the trace's first request. `input_tokens` excludes cached ones.
     """
 
     trace: Trace
@@ -72,7 +66,6 @@ class Arrival:
 
     @property
     def tokens(self) -> int:
-        """The sum of input, cached and output tokens."""
         return self.input_tokens + self.cached_tokens + self.output_tokens
 
 

@@ -20,17 +20,8 @@ from tallystick_ledger.ids import AccountId, UnitId
 class Stage:
     """The context that all scenarios of the economy demo share.
 
-    Attributes:
-        client: Signs as the operator, unless a scenario passes another signer.
-        plan: The planned requests.
-        cast: The registered participants.
-        books: The public price catalogs.
-        tariffs: The published rate cards.
-        screen: Prints progress.
-        in_flight: Maximum number of concurrent requests.
-        entropy: Returns the given number of random bytes.
-        units: The symbol of each unit. Scenarios add their own.
-        accounts: The owner's name for each account. Scenarios add their own.
+    `client` signs as the operator by default. `in_flight` limits concurrent requests. Scenarios add
+    their own `units` (symbols) and `accounts` (owners' names).
     """
 
     client: AsyncClient
@@ -46,7 +37,6 @@ class Stage:
 
     @property
     def day(self) -> Day:
-        """The clock of the simulated day."""
         return self.tariffs.times.day
 
     def price(self, job: Job) -> int:
@@ -61,13 +51,7 @@ class Stage:
 
 @dataclass(frozen=True, slots=True)
 class Shown:
-    """A table that a scenario adds to the final report.
-
-    Attributes:
-        columns: Column titles. The first column holds names, the others numbers.
-        rows: One string per column in each row.
-        note: A sentence printed below the table.
-    """
+    """A table for the final report, with names in the first column and `note` printed below."""
 
     columns: tuple[str, ...]
     rows: tuple[tuple[str, ...], ...]
@@ -78,10 +62,8 @@ class Shown:
 class Act:
     """Base class for one scenario of the economy demo, with a hook for each phase.
 
-    The hooks run in the order in which they are defined.
-
-    Attributes:
-        told: Labels and values to print at the end of the report.
+    The hooks run in the order in which they are defined. The labels and values in `told` end the
+    report.
     """
 
     told: dict[str, str] = field(default_factory=dict)
@@ -96,11 +78,9 @@ class Act:
         """Finishes the scenario after the day ends. Scenarios do this one at a time."""
 
     def checks(self, stage: Stage, closing: Closing) -> Iterator[Check]:
-        """Yields the scenario's checks against the closing account statements."""
         del stage, closing
         yield from ()
 
     def shown(self, stage: Stage, closing: Closing) -> Iterator[Shown]:
-        """Yields the tables that the scenario adds to the final report."""
         del stage, closing
         yield from ()

@@ -39,14 +39,10 @@ _TABLE: Final = timedelta(days=400)
 
 @dataclass(slots=True)
 class Agents(Act):
-    """Runs a company's agents on delegated keys under one daily spending limit.
+    """Runs a company's agents on delegated keys under one daily spending limit, in nano-USD.
 
-    Attributes:
-        metered: The scenario that pays for the agents' requests.
-        limit: The daily limit, in nano-USD.
-        zone: The time zone that defines the limit's day.
-        day_ends_ns: The time at which the limit resets.
-        refused_after: Result codes of the requests sent after the lead key was killed.
+    `metered` pays for their requests. The limit resets at `day_ends_ns`, in `zone`. `refused_after`
+    has the result codes of requests sent after the lead key was killed.
     """
 
     metered: Metered = field(default_factory=Metered)
@@ -58,7 +54,6 @@ class Agents(Act):
     _agents: tuple[Signer, ...] = ()
 
     async def prepare(self, stage: Stage) -> None:
-        """Creates the lead key and the agents' delegated keys, and sets the daily limit."""
         owner = stage.cast.consumers[COMPANY].owner
         registrar = Registrar(stage.client, stage.entropy)
         self._lead = await registrar.worker(owner, f"{owner.name}-lead", Scope.SPEND)
@@ -103,7 +98,6 @@ class Agents(Act):
                 self.refused_after.append(refused.code)
 
     def checks(self, stage: Stage, closing: Closing) -> Iterator[Check]:
-        """Checks that the limit was enforced and that the kill revoked the agents' keys."""
         del closing
         refused = self.metered.refused
         spent = sum(

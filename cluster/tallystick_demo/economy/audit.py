@@ -35,14 +35,9 @@ _HALF: Final = Fraction(1, 2)
 
 @dataclass(frozen=True, slots=True)
 class Charged:
-    """A job's charge in the ledger, together with its expected exact price.
+    """A job's charge in the ledger, and its catalog price before rounding, both in nano-USD.
 
-    Attributes:
-        job: The request.
-        amount: The amount that the payee received, in nano-USD.
-        should_be: The catalog price in nano-USD, before rounding.
-        at_ns: The time at which prices were locked.
-        version: The rate card that priced the request.
+    Prices were locked at `at_ns`, from the rate card `version`.
     """
 
     job: Job
@@ -53,19 +48,14 @@ class Charged:
 
     @property
     def is_right(self) -> bool:
-        """Whether the charged amount equals the expected price after rounding."""
         return self.amount == rounded(self.should_be)
 
 
 @dataclass(frozen=True, slots=True)
 class Found:
-    """A charge as read from the ledger's postings, before it is matched to a job.
+    """A charge in nano-USD from the ledger's postings, before it is matched to a job.
 
-    Attributes:
-        payee: The account that was paid.
-        card: The rate card that priced the request.
-        amount: The amount paid, in nano-USD.
-        at_ns: The time at which prices were locked.
+    Prices were locked at `at_ns`.
     """
 
     payee: AccountId
@@ -76,8 +66,6 @@ class Found:
 
 @dataclass(frozen=True, slots=True)
 class MatchedCharges:
-    """The charges that were matched to jobs, and any mismatches found."""
-
     charged: tuple[Charged, ...]
     problems: tuple[str, ...]
 

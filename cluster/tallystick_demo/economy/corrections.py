@@ -29,13 +29,7 @@ from tallystick_ledger.results import Cause
 
 @dataclass(frozen=True, slots=True)
 class Given:
-    """An amount returned to a payer through a refund or a dispute.
-
-    Attributes:
-        cause: The kind of correction.
-        payer: The payer that received the money.
-        amount: The amount returned, in nano-USD.
-    """
+    """An amount in nano-USD returned to a payer through a refund or a dispute."""
 
     cause: Cause
     payer: Party
@@ -44,13 +38,10 @@ class Given:
 
 @dataclass(slots=True)
 class Corrections(Act):
-    """Refunds one charge and disputes two others after the simulated day.
+    """Refunds one charge of `requests` and disputes two others after the simulated day.
 
-    Attributes:
-        requests: The scenario whose charges are corrected.
-        given: The amounts returned to payers.
-        rejected: The amounts of the rejected disputes.
-        refused: Result codes of the corrections that the ledger rejected.
+    `given` went back to payers. `rejected` has the amounts of rejected disputes, and `refused` the
+    result codes of corrections that the ledger rejected.
     """
 
     requests: Requests = field(default_factory=Requests)
@@ -115,7 +106,6 @@ class Corrections(Act):
         return stage.cast.consumers[job.consumer], stage.cast.providers[job.offer.provider]
 
     def checks(self, stage: Stage, closing: Closing) -> Iterator[Check]:
-        """Checks that payers received the corrections and that an excess refund failed."""
         problems = []
         for cause in (Cause.REFUND, Cause.DISPUTE):
             for party in stage.cast.consumers:

@@ -29,7 +29,6 @@ class Day:
 
     @property
     def noon_ns(self) -> int:
-        """The wall-clock time of the simulated noon, in nanoseconds."""
         return self.at_ns(DAY_MS // 2)
 
     def occurred_at_ns(self, day_ms: int) -> int:
@@ -37,12 +36,10 @@ class Day:
         return (self.begins_ns // DAY_NS - 1) * DAY_NS + day_ms * NS_PER_MS
 
     async def wait_for(self, day_ms: int) -> None:
-        """Sleeps until the simulated day reaches `day_ms`."""
         await wait_until(self.at_ns(day_ms))
 
 
 async def wait_until(at_ns: int) -> None:
-    """Sleeps until the wall-clock time `at_ns`."""
     left_ns = at_ns - time.time_ns()
     if left_ns > 0:
         await asyncio.sleep(left_ns / NS_PER_S)

@@ -35,23 +35,15 @@ class ModelFigures:
 
     @property
     def tokens(self) -> int:
-        """The sum of input, cached and output tokens."""
         return self.input_tokens + self.cached_tokens + self.output_tokens
 
 
 @dataclass(frozen=True, slots=True)
 class PartyFigures:
-    """The balances and money flows of one provider or consumer.
+    """The day's balances, credits (in) and debits (out) of one provider, consumer or group.
 
-    Attributes:
-        name: The name of the participant or group.
-        opening_nano_usd: Balance at the start of the day.
-        in_nano_usd: Total credits.
-        out_nano_usd: Total debits.
-        closing_nano_usd: Balance at the end of the day.
-        payee_claimed_nano_usd: Credits that the payee claimed, such as captures of holds.
-        payer_signed_nano_usd: Credits that the payer signed, such as vouchers and refunds.
-        back_nano_usd: Debits for refunds and disputes.
+    Credits are claimed by the payee, like captures, or signed by the payer, like vouchers and
+    refunds. `back_nano_usd` is the debits for refunds and disputes.
     """
 
     name: str
@@ -74,16 +66,9 @@ class PartyFigures:
 class Figures:
     """The statistics and check results of one run of the economy demo.
 
-    Attributes:
-        requests: Number of planned requests.
-        models: Sales per model.
-        providers: Totals per provider.
-        consumers: Totals per consumer, with one-person companies combined.
-        tables: Tables added by the scenarios.
-        told: Labels and values added by the scenarios.
-        checks: The check results.
-        day_s: Real duration of the simulated day.
-        wall_s: Time from starting the first node to the last check.
+    `requests` counts planned ones. `consumers` combines one-person companies. Scenarios add
+    `tables` and `told`. `day_s` is the simulated day's real duration, and `wall_s` runs from the
+    first node's start to the last check.
     """
 
     requests: int
@@ -108,12 +93,10 @@ class Figures:
 
     @property
     def tokens(self) -> int:
-        """The total number of tokens billed."""
         return sum(each.tokens for each in self.models)
 
     @property
     def money_nano(self) -> int:
-        """The total amount charged, in nano-USD."""
         return sum(each.money_nano_usd for each in self.models)
 
     def as_json(self) -> dict[str, Any]:
@@ -135,7 +118,6 @@ class Figures:
 
 
 def models_of(charged: Sequence[Charged]) -> list[ModelFigures]:
-    """Totals the charges by provider and model."""
     found = []
     for (provider, model), charges in sorted(charges_by_offer(charged).items()):
         arrivals = [each.job.arrival for each in charges]
@@ -154,7 +136,6 @@ def models_of(charged: Sequence[Charged]) -> list[ModelFigures]:
 
 
 def providers_of(stage: Stage, closing: Closing) -> list[PartyFigures]:
-    """Returns the balances and money flows of each provider."""
     parties = stage.cast.providers.values()
     return [_party(party.name, [party.money], closing) for party in parties]
 

@@ -72,8 +72,6 @@ class Metered(Act):
         self._mandate = made.id
 
     async def day(self, stage: Stage) -> None:
-        """Pays for each metered job at its scheduled time."""
-
         async def settle(job: Job) -> None:
             await self._settle(stage, job)
 
@@ -139,7 +137,6 @@ class Metered(Act):
         await stage.client.mandates.end(self._mandate, signer=stage.cast.consumers[GATEWAY].owner)
 
     def checks(self, stage: Stage, closing: Closing) -> Iterator[Check]:
-        """Checks that each job was charged once and that the mandate's cap was enforced."""
         self.metered = audit.read_metered(stage, closing, self.refused)
         charged = self.metered.charged
         claimed = [each for each in charged if each.job.consumer == GATEWAY]

@@ -47,12 +47,9 @@ MAXIMUM_DEBIT_NANO: Final = 1_000 * NANO_PER_USD
 
 @dataclass(frozen=True, slots=True)
 class Debt:
-    """The obligation that arises when a debtor forwards a job to another provider.
+    """The obligation that arises when a provider or broker forwards a job to the creditor.
 
-    Attributes:
-        job: The request, with the model that served it.
-        debtor: The provider or broker that forwarded the request.
-        creditor: The provider that served the request.
+    `job` has the model that served it.
     """
 
     job: Job
@@ -66,8 +63,6 @@ class Debt:
 
 @dataclass(frozen=True, slots=True)
 class Member:
-    """A member of the netting system, with its account in the deferred unit."""
-
     party: Party
     account: AccountId
 
@@ -98,7 +93,6 @@ class Netting(Act):
     _sequences: dict[int, SequenceNumber] = field(default_factory=dict)
 
     async def prepare(self, stage: Stage) -> None:
-        """Creates the deferred unit and admits the providers and the broker."""
         self.debts = passed_on(stage.plan.jobs)
         registrar = Registrar(stage.client, stage.entropy)
         self._operator = await registrar.principal("clearing")
@@ -214,7 +208,6 @@ class Netting(Act):
         )
 
     def checks(self, stage: Stage, closing: Closing) -> Iterator[Check]:
-        """Checks the recorded debts, the net payments and the broker's default."""
         pairs = self._pairs(closing)
         should_be = self._should_be(stage)
         total = sum(should_be.values())
@@ -252,7 +245,6 @@ class Netting(Act):
         )
 
     def shown(self, stage: Stage, closing: Closing) -> Iterator[Shown]:
-        """Yields a table of each member's gross debts and net payments."""
         should_be = self._should_be(stage)
         rows = []
         for name, member in self.members.items():

@@ -38,14 +38,10 @@ OPENAI_BEFORE_NS: Final = _date_ns(2026, 7, 29)
 
 @dataclass(frozen=True, slots=True)
 class Offer:
-    """A model that a provider sells, and its share of a trace's requests.
+    """A model that a provider sells, and its relative weight among a trace's offers.
 
-    Attributes:
-        provider: The provider's name in the demo.
-        model: The model's name in the catalog.
-        trace: The trace whose requests use the model.
-        share: The model's relative weight among that trace's offers.
-        has_hours: Whether the price depends on the time of day.
+    `provider` is the demo's name and `model` the catalog's. `has_hours` if the price depends on the
+    time of day.
     """
 
     provider: str
@@ -108,7 +104,6 @@ class Books:
         self._changes: dict[Offer, tuple[tuple[Card, int], ...]] = {}
 
     def card(self, of: PriceList, at_ns: int) -> Card:
-        """Returns the catalog's rate card for a provider at the given time."""
         key = (of, at_ns)
         if key not in self._cards:
             self._cards[key] = self._books[of.bundled].card(of.book_provider, at_ns)
@@ -136,7 +131,6 @@ def price_list(provider: str) -> PriceList:
 
 
 def models_of(provider: str) -> list[str]:
-    """Returns the names of the models that a provider sells."""
     return [offer.model for offer in OFFERS if offer.provider == provider]
 
 

@@ -25,13 +25,9 @@ from tallystick_ledger.records import PrincipalType, Scope
 
 @dataclass(frozen=True, slots=True)
 class Party:
-    """A principal with its keys and its USD account.
+    """A principal with its name in the plan, its keys and its account in nano-USD.
 
-    Attributes:
-        name: The name in the plan.
-        owner: The OWNER key.
-        workers: A consumer's SPEND keys, or a provider's METER and PRICE keys.
-        money: The account, in nano-USD.
+    `workers` are a consumer's SPEND keys, or a provider's METER and PRICE keys.
     """
 
     name: str
@@ -52,15 +48,10 @@ class Party:
 
 @dataclass(frozen=True, slots=True)
 class Cast:
-    """All registered participants of the economy demo.
+    """All registered participants of the economy demo, with consumers in the plan's order.
 
-    Attributes:
-        bank: Issues money.
-        auditor: Can read all accounts.
-        registry: Owns the meter and tier names that all rate cards share.
-        money_unit: The USD unit, in nano-USD. Its id is also that of its issuance account.
-        providers: The providers, by name.
-        consumers: The consumers, in the plan's order.
+    `bank` issues money, `auditor` reads all accounts, and `registry` owns the shared meter and tier
+    names. `money_unit` is in nano-USD, and its id is also that of its issuance account.
     """
 
     bank: Signer
@@ -78,8 +69,6 @@ class Cast:
 
 
 class Registrar(population.Registrar):
-    """Registers principals, keys and accounts for the economy demo."""
-
     async def party(
         self, name: str, unit: UnitId, scopes: Sequence[Scope], kind: PrincipalType
     ) -> Party:
@@ -136,7 +125,6 @@ async def register(client: AsyncClient, plan: Plan, entropy: Entropy) -> Cast:
 
 
 async def pay_in(client: AsyncClient, cast: Cast, deposits_nano: Sequence[int]) -> None:
-    """Issues each consumer's deposit to its account."""
     await asyncio.gather(
         *(
             client.units.issue(cast.money_unit, party.money, amount, signer=cast.bank)

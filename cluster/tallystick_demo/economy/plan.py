@@ -44,12 +44,10 @@ class Role(Enum):
 
     @property
     def spend_keys(self) -> int:
-        """The number of SPEND keys that a consumer of this type has."""
         return AGENTS if self is Role.COMPANY else 1
 
     @property
     def principal_type(self) -> PrincipalType:
-        """The principal type under which a consumer of this type is registered."""
         is_person = self is Role.SOLO
         return PrincipalType.INDIVIDUAL if is_person else PrincipalType.ORGANISATION
 
@@ -74,13 +72,8 @@ class Consumer:
 class Job:
     """One request of the simulated day, with its consumer, model and payment method.
 
-    Attributes:
-        number: Position in the day, starting at 1. Also the reference of the job's hold.
-        arrival: The request from the trace.
-        day_ms: The simulated time of day.
-        consumer: Index into the plan's consumers.
-        offer: The provider and model.
-        way: The payment method.
+    `number` counts from 1 and is also the reference of the job's hold. `day_ms` is the simulated
+    time of day, and `consumer` an index into the plan's consumers.
     """
 
     number: int
@@ -92,7 +85,6 @@ class Job:
 
     @property
     def usage(self) -> Usage:
-        """The request's actual token usage."""
         arrival = self.arrival
         return Usage(
             {
@@ -120,17 +112,14 @@ class Plan:
     consumers: tuple[Consumer, ...]
 
     def paid_by(self, way: Way) -> list[Job]:
-        """Returns the jobs that use the given payment method."""
         return [job for job in self.jobs if job.way is way]
 
 
 def make_plan(arrivals: Sequence[Arrival], weights: Sequence[ClientWeight], *, seed: int) -> Plan:
     """Spreads the requests over one day and randomly assigns consumers and models.
 
-    Args:
-        arrivals: The requests of both traces, each in arrival order.
-        weights: One weight per consumer, largest first.
-        seed: Random seed. The same arguments always produce the same plan.
+    `arrivals` holds both traces, each in arrival order. `weights` has one per consumer, largest
+    first. The same arguments always produce the same plan.
 
     Raises:
         DemoError: A request exceeds `MAX_OUTPUT_TOKENS`, or a trace has no requests.

@@ -53,12 +53,7 @@ class Times:
 class Version:
     """One published version of a provider's rate card.
 
-    Attributes:
-        prices: The source of the card's prices.
-        date_ns: The catalog lookup date.
-        effective_from_ns: The time at which the card takes effect.
-        id: The card's id.
-        lines: The price lines as stored in the ledger.
+    `date_ns` is the catalog lookup date. `lines` are the prices as stored in the ledger.
     """
 
     prices: PriceList
@@ -108,7 +103,6 @@ class Tariffs:
 
     @property
     def by_id(self) -> Mapping[CardId, Version]:
-        """All rate card versions by card id."""
         return {each.id: each for versions in self._versions.values() for each in versions}
 
     def in_force(self, provider: str, at_ns: int) -> Version:
@@ -171,7 +165,6 @@ def dearest_nano(books: Books, offer: Offer, usage: Usage) -> int:
 async def _register_names(
     client: AsyncClient, cast: Cast, cards: Mapping[str, Iterable[Card]]
 ) -> Names:
-    """Registers the model, meter and tier names that the rate cards use."""
     lines = {
         provider: [
             line

@@ -78,7 +78,6 @@ def show_prices(screen: Screen, books: Books) -> None:
 
 
 def show_figures(screen: Screen, figures: Figures) -> None:
-    """Prints the final report: tables, check results and a summary."""
     _show_models(screen, figures)
     _show_parties(screen, figures)
     _show_words(screen, figures)

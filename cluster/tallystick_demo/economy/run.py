@@ -59,8 +59,6 @@ class Options(place.Options):
 
 
 class Acts:
-    """The scenarios of the economy demo."""
-
     def __init__(self) -> None:
         self.requests = Requests()
         self.subsidies = Subsidies()
@@ -80,12 +78,7 @@ class Acts:
 class Outcome:
     """The raw results of a run, from which the report is computed.
 
-    Attributes:
-        stage: The context shared by the scenarios.
-        acts: The scenarios that ran.
-        closing: The auditor's statements and postings.
-        told: The state that each node reported.
-        wall_s: Duration of the run, in seconds.
+    `closing` has the auditor's statements and postings, and `told` each node's reported state.
     """
 
     stage: Stage

@@ -25,12 +25,8 @@ _FOR_EVER_NS: Final = 2**63 - 1
 class Closing:
     """The statements and postings of all accounts at the end of the demo.
 
-    Attributes:
-        names: The owner's name for each account.
-        statements: The day's statement for each account.
-        postings: All postings of each account, including those before the day.
-        differing: Accounts whose ledger balance differs from their statement.
-        account_count: Number of accounts in the ledger.
+    `names` are the owners' names. `statements` cover the day, while `postings` include earlier
+    ones. `differing` lists accounts whose ledger balance differs from their statement.
     """
 
     names: Mapping[AccountId, str]
@@ -41,7 +37,6 @@ class Closing:
 
     @property
     def movements(self) -> int:
-        """The total number of movements on all statements."""
         return sum(each.movements.count for each in self.statements.values())
 
 

@@ -42,15 +42,10 @@ CAPTURE: Final = Cause.CAPTURE.name
 
 @dataclass(frozen=True, slots=True)
 class Share:
-    """The part of one hold that a grant reserved and paid.
+    """The part of one hold that a grant reserved and paid, in nano-USD.
 
-    Attributes:
-        solo: The grantee's name.
-        provider: The name of the provider that was paid.
-        pinned: The amount reserved from the grant, in nano-USD.
-        whole: The total amount reserved.
-        paid: The amount paid by the grant.
-        charge: The total amount paid.
+    The grant reserved `pinned` out of `whole`, and paid `paid` out of `charge`. `solo` is the
+    grantee's name.
     """
 
     solo: str

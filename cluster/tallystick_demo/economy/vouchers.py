@@ -35,14 +35,9 @@ REDEEM_EVERY_MS: Final = DAY_MS // 12
 
 @dataclass(slots=True)
 class Tab:
-    """One consumer's payment channel, with its jobs and latest voucher.
+    """One consumer's payment channel, with its jobs in order and its latest voucher.
 
-    Attributes:
-        consumer: Index into the plan's consumers.
-        channel: The payment channel.
-        jobs: The jobs paid through the channel, in order.
-        deposit: The total deposited so far.
-        last: The latest voucher.
+    `consumer` is an index into the plan's consumers. `deposit` is the total so far.
     """
 
     consumer: int

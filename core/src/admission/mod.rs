@@ -185,7 +185,6 @@ impl<M: AsRef<[u8]>> Admission<M> {
         self.messages[m].entries.len()
     }
 
-    /// Returns the result code of each envelope in message `m`.
     pub fn codes(&self, m: usize) -> impl Iterator<Item = Code> + '_ {
         self.messages[m].entries.iter().map(|entry| entry.code)
     }
@@ -195,7 +194,6 @@ impl<M: AsRef<[u8]>> Admission<M> {
         &self.messages[m].entries[e].detail
     }
 
-    /// Returns the record count of each envelope in message `m`.
     pub fn record_counts(&self, m: usize) -> impl Iterator<Item = u32> + '_ {
         self.messages[m]
             .entries
@@ -211,17 +209,14 @@ impl<M: AsRef<[u8]>> Admission<M> {
             .map(|entry| entry.original_sequence)
     }
 
-    /// Returns the number of accepted envelopes in message `m`.
     pub fn ok_count(&self, m: usize) -> usize {
         self.ok_entries(m).count()
     }
 
-    /// Returns the number of records in the accepted envelopes of message `m`.
     pub fn ok_records(&self, m: usize) -> u32 {
         self.ok_entries(m).map(|entry| entry.record_count).sum()
     }
 
-    /// Returns the sum of [`extra_work`] over the accepted envelopes of message `m`.
     pub fn ok_extra_work(&self, m: usize) -> usize {
         let message = &self.messages[m];
         self.ok_entries(m)
@@ -272,17 +267,14 @@ impl<M: AsRef<[u8]>> Admission<M> {
         self.record_counts(m).sum()
     }
 
-    /// Returns the earliest expiry among the accepted envelopes of message `m`.
     pub fn min_valid_until_ns(&self, m: usize) -> Option<u64> {
         self.ok_entries(m).map(|entry| entry.valid_until_ns).min()
     }
 
-    /// Returns the latest expiry among the accepted envelopes of message `m`.
     pub fn max_valid_until_ns(&self, m: usize) -> Option<u64> {
         self.ok_entries(m).map(|entry| entry.valid_until_ns).max()
     }
 
-    /// Returns the bytes of envelope `e` of message `m`.
     pub fn envelope_bytes(&self, m: usize, e: usize) -> &[u8] {
         let message = &self.messages[m];
         let entry = &message.entries[e];
@@ -298,7 +290,6 @@ impl<M: AsRef<[u8]>> Admission<M> {
         self.codes(m).all(|code| code == Code::Ok)
     }
 
-    /// Returns the bytes of each accepted envelope of message `m`.
     pub fn ok_slices(&self, m: usize) -> impl Iterator<Item = &[u8]> {
         let bytes = self.messages[m].bytes.as_ref();
         self.ok_entries(m)

@@ -37,7 +37,6 @@ const REVOKER_RESERVE_DIVISOR: u32 = 16;
 
 /// The applied ledger state that admission reads. Implemented by the kernel.
 pub trait AdmissionState {
-    /// Looks up a signing key. Returns `None` if it is not registered.
     fn signer(&self, key: &Key32) -> Option<Signer>;
 
     /// Returns whether the principal has already used the envelope's ID.
@@ -48,14 +47,11 @@ pub trait AdmissionState {
     /// Returns the number of unexpired envelope IDs that the principal has used.
     fn live_ids(&self, principal: &Id16) -> u32;
 
-    /// Returns the version of the rules currently in force.
     fn rules_version(&self) -> u16;
 }
 
-/// The facts about a registered key that admission needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Signer {
-    /// The principal that owns the key.
     pub principal: Id16,
     /// The rejection code if the key may no longer sign.
     pub refusal: Option<Code>,
@@ -87,7 +83,6 @@ pub(super) struct Screen<'a, S> {
     max_lifetime_ns: u64,
     cap_live_ids: u32,
     now_ns: u64,
-    /// Cache of signer lookups for this batch.
     signers: HashMap<Key32, Option<Signer>>,
     /// Remaining live ID quota per principal, counting this batch.
     room: HashMap<Id16, u32>,
@@ -138,7 +133,6 @@ impl<'a, S: AdmissionState> Screen<'a, S> {
         Ok(Seen::No)
     }
 
-    /// Looks up a signing key through the batch's cache.
     pub(super) fn signer(&mut self, key: &Key32) -> Option<Signer> {
         let state = self.state;
         *self

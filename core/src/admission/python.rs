@@ -217,7 +217,6 @@ fn bytes_by_signer<'py>(
         .collect())
 }
 
-/// Adds the admission bindings to the Python module.
 pub fn register(m: &Bound<'_, PyModule>) -> PyResult<()> {
     m.add_function(wrap_pyfunction!(bytes_by_signer, m)?)?;
     m.add_class::<PyAdmission>()

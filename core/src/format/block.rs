@@ -71,7 +71,6 @@ impl<'a> BlockHeader<'a> {
         u64_at(self.0, 8)
     }
 
-    /// Returns the sequence number of the block's first record.
     #[inline]
     pub fn first_sequence(self) -> u64 {
         u64_at(self.0, 16)
@@ -88,7 +87,6 @@ impl<'a> BlockHeader<'a> {
         u32_at(self.0, 28)
     }
 
-    /// Returns the total size of the block's envelopes.
     #[inline]
     pub fn envelope_bytes(self) -> u32 {
         u32_at(self.0, 32)
@@ -111,7 +109,6 @@ impl<'a> BlockHeader<'a> {
     }
 }
 
-/// Encodes a block header.
 pub fn write_block_header(
     rules_version: u16,
     timestamp_ns: u64,
@@ -138,7 +135,6 @@ pub struct BlockView<'a> {
     bytes: &'a [u8],
 }
 
-/// An envelope and its position in a block.
 #[derive(Debug, Clone, Copy)]
 pub struct BlockEnvelope<'a> {
     pub view: EnvelopeView<'a>,
@@ -200,7 +196,6 @@ impl<'a> BlockView<'a> {
     }
 }
 
-/// An iterator over the envelopes of a block.
 #[derive(Debug, Clone)]
 pub struct Envelopes<'a> {
     bytes: &'a [u8],

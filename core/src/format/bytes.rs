@@ -2,7 +2,6 @@
 //!
 //! Callers know the length of their input, so an out-of-bounds offset is a bug and panics.
 
-/// A 16-byte ID in wire byte order.
 pub type Id16 = [u8; 16];
 /// A SHA-256 hash.
 pub type Hash32 = [u8; 32];
@@ -56,7 +55,6 @@ pub fn u128_at(bytes: &[u8], offset: usize) -> u128 {
     u128::from_le_bytes(array_at(bytes, offset))
 }
 
-/// Reads a 16-byte ID at `offset`.
 #[inline]
 pub fn id16_at(bytes: &[u8], offset: usize) -> Id16 {
     array_at(bytes, offset)

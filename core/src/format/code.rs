@@ -16,7 +16,6 @@ macro_rules! codes {
             /// All codes, in ascending order.
             pub const ALL: &'static [Code] = &[$(Code::$name,)*];
 
-            /// Returns the code with this number, or `None` if it is unknown.
             pub fn from_u16(value: u16) -> Option<Self> {
                 match value {
                     $($value => Some(Code::$name),)*

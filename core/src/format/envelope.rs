@@ -44,7 +44,6 @@ impl<'a> EnvelopeHeader<'a> {
         self.flags() & FLAG_ATOMIC != 0
     }
 
-    /// Returns the signature algorithm's number.
     #[inline]
     pub fn algorithm(self) -> u16 {
         u16_at(self.0, 8)
@@ -55,13 +54,11 @@ impl<'a> EnvelopeHeader<'a> {
         u32_at(self.0, 12)
     }
 
-    /// Returns the ID of the ledger that the envelope is addressed to.
     #[inline]
     pub fn ledger_id(self) -> &'a Hash32 {
         array_ref(self.0, 16)
     }
 
-    /// Returns the public key that signed the envelope.
     #[inline]
     pub fn signer(self) -> &'a Key32 {
         array_ref(self.0, 48)
@@ -73,7 +70,6 @@ impl<'a> EnvelopeHeader<'a> {
         id16_at(self.0, 80)
     }
 
-    /// Returns the envelope ID as an integer.
     #[inline]
     pub fn envelope_id_u128(self) -> u128 {
         u128_at(self.0, 80)
@@ -117,7 +113,6 @@ impl<'a> EnvelopeHeader<'a> {
     }
 }
 
-/// The fields that [`write_envelope_header`] encodes.
 #[derive(Debug, Clone, Copy)]
 pub struct HeaderFields<'a> {
     /// Whether the records must all succeed or all fail.
@@ -125,16 +120,13 @@ pub struct HeaderFields<'a> {
     /// Number of records, from 1 to 8,190.
     pub record_count: u32,
     pub ledger_id: &'a Hash32,
-    /// The public key that signs the envelope.
     pub signer: &'a Key32,
     pub envelope_id: &'a Id16,
     /// The last log time at which the envelope may be executed.
     pub valid_until_ns: u64,
-    /// The Merkle root of the records.
     pub records_root: &'a Hash32,
 }
 
-/// Encodes an envelope header.
 pub fn write_envelope_header(fields: &HeaderFields<'_>) -> [u8; HEADER_BYTES] {
     let mut out = [0; HEADER_BYTES];
     out[..4].copy_from_slice(ENVELOPE_MAGIC);
@@ -252,7 +244,6 @@ impl<'a> EnvelopeView<'a> {
         array_ref(self.bytes, HEADER_BYTES)
     }
 
-    /// Returns the encoded records, concatenated.
     #[inline]
     pub fn records_bytes(self) -> &'a [u8] {
         &self.bytes[RECORDS_OFFSET..]

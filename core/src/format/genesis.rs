@@ -12,7 +12,6 @@ use super::limits::{
 use super::{Code, Refusal, Rules};
 use crate::verify::key_is_acceptable;
 
-/// A node listed in the genesis file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GenesisNode {
     /// The node's Raft ID, from 1 to 65,535.
@@ -25,7 +24,6 @@ pub struct GenesisNode {
     pub cosigner_key: Key32,
 }
 
-/// A parsed and validated genesis file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Genesis {
     /// The SHA-256 hash of the genesis file.
@@ -38,7 +36,6 @@ pub struct Genesis {
     pub max_lifetime_ns: u64,
     /// How long the ledger remembers an idempotency key.
     pub reference_window_ns: u64,
-    /// Number of operators that must approve a proposal.
     pub operator_quorum: u32,
     /// Maximum number of unexpired envelope IDs per principal, enforced at admission.
     pub cap_live_ids: u32,
@@ -52,7 +49,6 @@ pub struct Genesis {
     pub cap_names: u32,
     /// Maximum number of remembered idempotency keys per principal.
     pub cap_references: u32,
-    /// Maximum lifetime of a hold.
     pub hold_max_lifetime_ns: u64,
     /// How long an ended hold stays in the state.
     pub hold_retention_ns: u64,
@@ -93,7 +89,6 @@ impl Genesis {
         genesis.with_members(bytes)
     }
 
-    /// Returns the principal ID of the genesis operator at `index`.
     pub fn operator_principal(&self, index: u32) -> Id16 {
         object_id(&self.ledger_id, &ZERO_ID, &ZERO_ID, index)
     }
@@ -103,7 +98,6 @@ impl Genesis {
         object_id(&self.ledger_id, &ZERO_ID, &id16_at(key, 0), 0)
     }
 
-    /// Returns the principal ID of the node with this Raft ID.
     pub fn node_principal(&self, raft_id: u16) -> Id16 {
         let index = node_principal_index(raft_id);
         object_id(&self.ledger_id, &ZERO_ID, &ZERO_ID, index)

@@ -21,7 +21,6 @@ pub fn object_id(ledger_id: &Hash32, principal: &Id16, envelope_id: &Id16, index
     array_at(&hash, 0)
 }
 
-/// Returns the `index` from which a node's principal ID is derived.
 pub fn node_principal_index(raft_id: u16) -> u32 {
     65_536 + u32::from(raft_id)
 }

@@ -6,7 +6,6 @@ use super::record::RecordView;
 
 /// The decoded fields of one kind of head (non-CONT) record.
 pub trait Head {
-    /// The flag bits that this kind allows.
     const FLAGS: u16;
     /// The group of record kinds within which a reference must be unique.
     const GROUP: Group;
@@ -14,7 +13,6 @@ pub trait Head {
     /// Decodes the fields. An enum field is `None` if its value is unknown.
     fn of(record: RecordView<'_>) -> Self;
 
-    /// Returns whether all reserved bytes of the record are zero.
     fn is_reserved_zero(record: RecordView<'_>) -> bool;
 }
 
@@ -65,11 +63,9 @@ impl Readers {
     };
 }
 
-/// The reason why a state row could not be decoded.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RowError(pub String);
 
-/// Checks a row's length and that its reserved bytes are zero.
 pub(super) fn check_row(
     row: &[u8],
     bytes: usize,

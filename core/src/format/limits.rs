@@ -5,13 +5,10 @@
 
 pub use super::bounds::*;
 
-/// Size of an envelope header.
 pub const HEADER_BYTES: usize = ENVELOPE_HEADER_BYTES;
-/// Offset of the first record in an envelope.
 pub const RECORDS_OFFSET: usize = HEADER_BYTES + SIGNATURE_BYTES;
 /// Size of an envelope with one record.
 pub const MIN_ENVELOPE_BYTES: usize = RECORDS_OFFSET + RECORD_BYTES;
-/// Maximum number of envelopes in a block.
 pub const MAX_BLOCK_ENVELOPES: usize = MAX_ENVELOPE_BYTES / MIN_ENVELOPE_BYTES;
 /// Maximum size of a block, including its header.
 pub const MAX_BLOCK_BYTES: usize = BLOCK_HEADER_BYTES + MAX_ENVELOPE_BYTES;
@@ -43,30 +40,19 @@ pub const REFERENCE_WINDOW_RANGE_NS: std::ops::RangeInclusive<u64> =
 /// Lowest allowed value of the genesis setting `hold_max_lifetime_ns`.
 pub const MIN_HOLD_MAX_LIFETIME_NS: u64 = MIN_HOLD_LIFETIME_NS;
 
-/// Version of the wire format.
 pub const FORMAT_VERSION: u16 = 1;
 /// The first version of the ledger's rules.
 pub const RULES_VERSION: u16 = 1;
-/// The number that identifies Ed25519 in an envelope header.
 pub const ALGORITHM_ED25519: u16 = 1;
 /// Envelope flag: the records must all succeed or all fail.
 pub const FLAG_ATOMIC: u16 = 1;
 
-/// Magic bytes at the start of a genesis file.
 pub const GENESIS_MAGIC: &[u8; 4] = b"TSG1";
-/// Magic bytes at the start of an envelope.
 pub const ENVELOPE_MAGIC: &[u8; 4] = b"TSE1";
-/// Magic bytes at the start of a block.
 pub const BLOCK_MAGIC: &[u8; 4] = b"TSB1";
-/// Domain separator for envelope signatures.
 pub const ENVELOPE_PREFIX: &[u8] = b"tallystick/envelope/v1\0";
-/// Domain separator for object IDs.
 pub const OBJECT_PREFIX: &[u8] = b"tallystick/object/v1\0";
-/// Domain separator for time zone IDs.
 pub const ZONE_PREFIX: &[u8] = b"tallystick/zone/v1\0";
-/// Domain separator for the hash of CONT records.
 pub const CONT_PREFIX: &[u8] = b"tallystick/cont/v1\0";
-/// Domain separator for the hash of netting positions.
 pub const POSITIONS_PREFIX: &[u8] = b"tallystick/positions/v1\0";
-/// Domain separator for the state digest.
 pub const STATE_PREFIX: &[u8] = b"tallystick/state/v1\0";

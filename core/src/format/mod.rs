@@ -44,7 +44,6 @@ pub use voucher::{Voucher, VOUCHER_PREFIX};
 
 use std::borrow::Cow;
 
-/// The reason why an input was rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{code:?}: {detail}")]
 pub struct Refusal {
@@ -62,7 +61,6 @@ impl Refusal {
         }
     }
 
-    /// Creates a refusal with the code `MALFORMED`.
     pub fn malformed(detail: impl Into<Cow<'static, str>>) -> Self {
         Self::new(Code::Malformed, detail)
     }

@@ -6,16 +6,13 @@ use super::numbers::{kind, KeyOperation};
 use super::record::RecordView;
 use super::records::Key;
 
-/// Domain separator for proofs of possession.
 pub const POSSESSION_PREFIX: &[u8] = b"tallystick/possession/v1\0";
 
-/// Size of the message that a proof of possession signs.
 pub const MESSAGE_BYTES: usize = 25 + 32 + 16 + 32;
 
 /// The proof of possession in a record that registers a key.
 #[derive(Debug, Clone, Copy)]
 pub struct Possession<'a> {
-    /// The public key being registered.
     pub key: &'a Key32,
     /// The new key's signature over [`Self::message`].
     pub proof: &'a [u8; 64],
@@ -44,7 +41,6 @@ impl<'a> Possession<'a> {
         })
     }
 
-    /// Returns the message that the proof signs.
     pub fn message(&self, ledger_id: &Hash32) -> [u8; MESSAGE_BYTES] {
         let mut out = [0; MESSAGE_BYTES];
         out[..25].copy_from_slice(POSSESSION_PREFIX);

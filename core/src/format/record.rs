@@ -30,7 +30,6 @@ impl<'a> RecordView<'a> {
         self.u16(2)
     }
 
-    /// Returns the number of CONT records that follow this record.
     #[inline]
     pub fn cont_count(self) -> u16 {
         self.u16(4)
@@ -42,7 +41,6 @@ impl<'a> RecordView<'a> {
         array_at(self.0, 80)
     }
 
-    /// Returns the 104 payload bytes of a CONT record.
     #[inline]
     pub fn cont_payload(self) -> &'a [u8; 104] {
         array_ref(self.0, 8)
@@ -101,13 +99,11 @@ impl<'a> RecordView<'a> {
         u128_at(self.0, offset)
     }
 
-    /// Reads a 16-byte ID at `offset`.
     #[inline]
     pub fn id16(self, offset: usize) -> Id16 {
         id16_at(self.0, offset)
     }
 
-    /// Borrows `N` bytes at `offset`.
     #[inline]
     pub fn array<const N: usize>(self, offset: usize) -> &'a [u8; N] {
         array_ref(self.0, offset)
@@ -125,7 +121,6 @@ impl<'a> RecordView<'a> {
     }
 }
 
-/// An iterator over concatenated records.
 #[derive(Debug, Clone)]
 pub struct Records<'a>(std::slice::ChunksExact<'a, u8>);
 

@@ -7,20 +7,17 @@ use super::record::{RecordView, Records};
 use super::records::Upgrade;
 use super::{Code, Hash32, Key32};
 
-/// Domain separator for upgrade approvals.
 const UPGRADE_PREFIX: &[u8] = b"tallystick/rules/v1\0";
 const MAX_APPROVALS: u16 = 16;
 
 /// An operator's signed approval of an upgrade.
 #[derive(Debug, Clone, Copy)]
 pub struct Approval<'a> {
-    /// The operator's public key.
     pub key: &'a Key32,
     /// The operator's signature over [`approval_bytes`].
     pub signature: &'a [u8; 64],
 }
 
-/// Returns the message that an operator signs to approve a rules version.
 pub fn approval_bytes(ledger_id: &Hash32, version: u16) -> Vec<u8> {
     [UPGRADE_PREFIX, ledger_id, &version.to_le_bytes()].concat()
 }

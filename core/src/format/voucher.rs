@@ -4,7 +4,6 @@ use super::bytes::{Hash32, Id16};
 use super::numbers::kind;
 use super::record::RecordView;
 
-/// Domain separator for voucher signatures.
 pub const VOUCHER_PREFIX: &[u8] = b"tallystick/voucher/v1\0";
 
 /// Size of a voucher's signed body, excluding the domain separator.
@@ -21,7 +20,6 @@ impl<'a> Voucher<'a> {
         (record.kind() == kind::VOUCHER).then_some(Self(record))
     }
 
-    /// Returns the ID of the channel that pays.
     #[inline]
     pub fn channel(self) -> Id16 {
         self.0.id16(8)

@@ -32,7 +32,6 @@ fn slot_of(posting: u64) -> Slot {
 /// The history postings for a contiguous range of sequence numbers.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Chunk {
-    /// First sequence number in the chunk.
     pub first_sequence: u64,
     /// Sequence number just past the end of the chunk.
     pub end_sequence: u64,
@@ -69,7 +68,6 @@ impl Chunk {
         from
     }
 
-    /// Groups the postings by account.
     pub fn groups(&self) -> Groups {
         let postings = self.sorted();
         let (mut slots, mut ends) = (Vec::new(), Vec::new());
@@ -147,7 +145,6 @@ fn each(postings: &[u64], first_sequence: u64, mut call: impl FnMut(u64, u8)) {
     }
 }
 
-/// Adds the matching postings of the account in `slot` to `search`.
 pub fn search_postings(postings: &[u64], first_sequence: u64, slot: Slot, search: &mut Search) {
     let before = |sequence: u64| {
         let place = sequence.saturating_sub(first_sequence);

@@ -9,7 +9,6 @@ use crate::format::{BlockEnvelope, BlockView};
 /// number of the envelope, envelope ID (16), signer (32), record (128).
 pub const EXTRACTED_RECORD_BYTES: usize = 64 + RECORD_BYTES;
 
-/// The reason why records could not be extracted from a block.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ExtractError {
     #[error("invalid block: {0}")]

@@ -101,12 +101,10 @@ impl Merge {
         }
     }
 
-    /// Removes and returns the output pages completed so far.
     pub fn take_pages(&mut self) -> Vec<Page> {
         self.packer.take_pages()
     }
 
-    /// Ends the merge and returns the remaining output pages.
     pub fn finish(self) -> Vec<Page> {
         self.packer.finish()
     }

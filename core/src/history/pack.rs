@@ -136,7 +136,6 @@ impl Packer {
         });
     }
 
-    /// Removes and returns the pages completed so far.
     pub fn take_pages(&mut self) -> Vec<Page> {
         std::mem::take(&mut self.pages)
     }

@@ -24,7 +24,6 @@ pub const ENTRY_BYTES: usize = 20;
 pub const UNIFORM: u8 = 0;
 pub const EACH: u8 = 1;
 
-/// The reason why a history page is corrupt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("corrupt history index page: {0}")]
 pub struct PageError(pub &'static str);
@@ -95,13 +94,11 @@ impl<'a> PageView<'a> {
         u64_at(self.bytes, 8)
     }
 
-    /// Returns the account of entry `index`.
     #[inline]
     pub fn account(self, index: usize) -> Id16 {
         id16_at(self.bytes, HEADER_BYTES + index * ENTRY_BYTES)
     }
 
-    /// Returns the index of the account's entry, if the page has one.
     pub fn find(self, account: &Id16) -> Option<usize> {
         let (mut low, mut high) = (0, self.count);
         while low < high {

@@ -254,7 +254,6 @@ fn history_tag_of_kind(kind: u16) -> u8 {
     super::tag::of_kind(kind)
 }
 
-/// Adds the history bindings to the Python module.
 pub fn register(m: &Bound<'_, PyModule>) -> PyResult<()> {
     m.add("HistoryPageError", m.py().get_type::<HistoryPageError>())?;
     m.add_class::<PyChunk>()?;

@@ -20,7 +20,6 @@ pub struct Accept {
 }
 
 impl Accept {
-    /// Returns a filter that matches every posting.
     pub fn all() -> Self {
         Self {
             always: [true; 256],
@@ -87,7 +86,6 @@ impl Search {
         self.newest_first
     }
 
-    /// Returns whether the search has reached its result limit.
     pub fn is_full(&self) -> bool {
         self.sequences.len() >= self.limit
     }

@@ -10,7 +10,6 @@ pub use crate::format::records::history_tag as of_kind;
 
 /// The bits that encode the record kind.
 pub const KIND_MASK: u8 = 0x3F;
-/// Set if the record was rejected.
 pub const REFUSED: u8 = 0x40;
 /// Set if the expiry sweep that ran before the record affected the account.
 pub const SWEPT: u8 = 0x80;

@@ -45,7 +45,6 @@ fn entries_from(rows: &[PyEntry<'_>]) -> Vec<Entry> {
         .collect()
 }
 
-/// A parsed Raft message.
 #[pyclass(name = "FrameInfo", module = "tallystick_core")]
 pub struct PyFrame {
     message: Message,
@@ -470,7 +469,6 @@ impl PyRaftCore {
     }
 }
 
-/// Adds the classes and the Raft size limits to the Python module.
 pub fn register(m: &Bound<'_, PyModule>) -> PyResult<()> {
     m.add_class::<PyRaftCore>()?;
     m.add_class::<PyFrame>()?;

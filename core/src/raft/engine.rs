@@ -60,7 +60,6 @@ pub struct Ready {
     pub soft_state: Option<(u64, StateRole)>,
 }
 
-/// One node's Raft state machine.
 pub struct RaftEngine {
     pub(super) raw: RawNode<LogStore>,
     reads: ReadContexts,
@@ -166,7 +165,6 @@ impl RaftEngine {
             && self.vote_number <= self.persisted_number
     }
 
-    /// Advances the election and heartbeat timers by one tick.
     pub fn tick(&mut self) {
         if self.is_leader() || self.may_campaign() {
             self.raw.tick();
@@ -454,7 +452,6 @@ impl RaftEngine {
         self.raw.raft.state == StateRole::Leader
     }
 
-    /// Returns the underlying raft-rs state for inspection.
     pub fn raft(&self) -> &raft::Raft<LogStore> {
         &self.raw.raft
     }

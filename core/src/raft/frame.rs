@@ -45,13 +45,11 @@ const FLAG_REJECT: u8 = 1;
 /// Marks a vote request from a leadership transfer, which overrides the leader lease.
 const CAMPAIGN_TRANSFER: &[u8] = b"CampaignTransfer";
 
-/// The reason why a frame was rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{reason}: {detail}")]
 pub struct FrameError {
     /// A stable label for metrics and alarms.
     pub reason: &'static str,
-    /// Human-readable explanation.
     pub detail: String,
 }
 
@@ -125,7 +123,6 @@ fn wire_entries(message: &Message) -> &[Entry] {
     }
 }
 
-/// Returns the size of a message's frame in bytes.
 pub fn encoded_len(message: &Message) -> usize {
     let entries = wire_entries(message);
     HEADER_BYTES

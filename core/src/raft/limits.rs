@@ -34,10 +34,8 @@ pub const MAX_COMMITTED_BYTES_PER_READY: u64 = 16 << 20;
 /// Highest accepted log index or term, which leaves room to avoid overflow.
 pub const MAX_INDEX: u64 = 1 << 62;
 
-/// Highest allowed value of the `max_inflight_msgs` setting.
 pub const MAX_INFLIGHT_MSGS: usize = 1024;
 
-/// Highest allowed value of the `election_tick` setting.
 pub const MAX_ELECTION_TICK: usize = 1 << 20;
 
 /// Maximum amount by which one message may advance the term.

@@ -27,7 +27,6 @@ pub mod store;
 #[cfg(feature = "python")]
 use pyo3::prelude::*;
 
-/// Adds the Raft bindings to the Python module.
 #[cfg(feature = "python")]
 pub fn register(m: &Bound<'_, PyModule>) -> PyResult<()> {
     python_types::register(m)?;

@@ -17,7 +17,6 @@ create_exception!(tallystick_core, NoLeader, RaftRefused);
 create_exception!(tallystick_core, ProposalDropped, RaftRefused);
 create_exception!(tallystick_core, ReadNotReady, RaftRefused);
 
-/// Converts a frame error into a `RaftFrameError` with its `reason` attribute.
 pub fn frame_error(py: Python<'_>, error: &FrameError) -> PyErr {
     let raised = RaftFrameError::new_err(error.to_string());
     match raised.value(py).setattr("reason", error.reason) {
@@ -26,7 +25,6 @@ pub fn frame_error(py: Python<'_>, error: &FrameError) -> PyErr {
     }
 }
 
-/// Converts a refusal into the matching Python exception.
 pub fn refused(py: Python<'_>, refusal: &Refusal) -> PyErr {
     let text = refusal.to_string();
     match refusal {

@@ -15,15 +15,12 @@ pub struct Setup {
     /// This node need not be a member: a new node may not have seen its own addition yet, and a
     /// removed node may still have to vote.
     pub voters: Vec<u64>,
-    /// IDs of the non-voting members.
     pub learners: Vec<u64>,
-    /// Persisted term.
     pub term: u64,
     /// Persisted vote in `term`, or 0.
     pub vote: u64,
     /// Persisted commit index. Raised to `applied` if lower.
     pub commit: u64,
-    /// Index of the last applied entry.
     pub applied: u64,
     /// (first index, term) of each term in the log, ascending.
     pub term_runs: Vec<(u64, u64)>,
@@ -33,7 +30,6 @@ pub struct Setup {
     pub tail: Vec<Entry>,
     /// Minimum election timeout `t` in ticks. The actual timeout is drawn from `t..2t`.
     pub election_tick: usize,
-    /// Ticks between heartbeats.
     pub heartbeat_tick: usize,
     /// Maximum number of unacknowledged appends per follower.
     pub max_inflight_msgs: usize,
@@ -58,7 +54,6 @@ pub enum Refusal {
     /// The proposal was not appended.
     #[error("proposal dropped: {0}")]
     ProposalDropped(&'static str),
-    /// No leader is known.
     #[error("no leader is known")]
     NoLeader,
     /// The leader has not committed in its term yet, or has too many pending reads.
@@ -121,7 +116,6 @@ impl Setup {
         Ok(())
     }
 
-    /// Returns the raft-rs configuration.
     pub(super) fn config(&self) -> Config {
         Config {
             id: self.id,

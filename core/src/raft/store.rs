@@ -148,7 +148,6 @@ impl LogStore {
         &self.runs
     }
 
-    /// Returns the last log index.
     pub fn last(&self) -> u64 {
         self.last_index
     }
@@ -236,19 +235,16 @@ impl LogStore {
             .collect()
     }
 
-    /// Returns the number of unanswered disk reads.
     pub fn open_wants(&self) -> usize {
         self.wants.lock().open.len()
     }
 
-    /// Marks the disk read that starts at `low` as answered.
     pub fn close_want(&mut self, low: u64) {
         let wants = self.wants.get_mut();
         wants.open.remove(&low);
         wants.fresh.retain(|fresh| *fresh != low);
     }
 
-    /// Drops all unanswered disk reads.
     pub fn clear_wants(&mut self) {
         *self.wants.get_mut() = Wants::default();
     }

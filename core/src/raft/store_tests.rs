@@ -22,7 +22,6 @@ fn empty() -> LogStore {
     .unwrap()
 }
 
-/// Returns a store with one entry for each of the given terms.
 fn with_terms(terms: &[u64]) -> LogStore {
     let mut store = empty();
     let entries: Vec<Entry> = (1..).zip(terms).map(|(i, term)| entry(i, *term)).collect();

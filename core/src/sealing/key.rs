@@ -8,7 +8,6 @@ use ed25519_zebra::{SigningKey, VerificationKeyBytes};
 
 use crate::format::limits::SIGNATURE_BYTES;
 
-/// An Ed25519 signing key.
 pub struct Key {
     portable: SigningKey,
     #[cfg(all(feature = "quick-signing", target_arch = "x86_64"))]
@@ -16,7 +15,6 @@ pub struct Key {
 }
 
 impl Key {
-    /// Derives the key from its 32-byte secret seed.
     pub fn new(seed: [u8; 32]) -> Self {
         Self {
             portable: SigningKey::from(seed),
@@ -25,12 +23,10 @@ impl Key {
         }
     }
 
-    /// Returns the public key.
     pub fn public(&self) -> [u8; 32] {
         VerificationKeyBytes::from(&self.portable).into()
     }
 
-    /// Returns the Ed25519 signature of `message`.
     pub fn sign(&self, message: &[u8]) -> [u8; SIGNATURE_BYTES] {
         #[cfg(all(feature = "quick-signing", target_arch = "x86_64"))]
         if let Some(quick) = &self.quick {

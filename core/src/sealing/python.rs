@@ -151,7 +151,6 @@ impl Sealing {
     }
 }
 
-/// Adds the signing bindings to the Python module.
 pub fn register(m: &Bound<'_, PyModule>) -> PyResult<()> {
     m.add_class::<Sealer>()?;
     m.add_class::<Sealing>()?;

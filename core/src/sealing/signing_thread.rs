@@ -14,7 +14,6 @@ use std::thread::{self, Thread};
 use super::{seal, Key, Sealed, Terms};
 use crate::format::Id16;
 
-/// A request to build and sign one envelope.
 pub struct Order {
     pub key: Arc<Key>,
     pub ledger_id: [u8; 32],

@@ -75,7 +75,6 @@ impl Frontier {
         self.size += count;
     }
 
-    /// Returns the root of the whole tree.
     pub fn root(&self) -> Hash32 {
         let mut from_right = self.roots.iter().rev();
         let Some(&last) = from_right.next() else {

@@ -9,9 +9,7 @@ use sha2::{Digest, Sha256};
 use super::lanes::{Block, Hasher, BLOCK_BYTES, LANES};
 use crate::format::{sha256, Hash32};
 
-/// Domain separator for leaves.
 const LEAF_PREFIX: &[u8] = &[0];
-/// Domain separator for inner nodes.
 const NODE_PREFIX: &[u8] = &[1];
 /// Up to this many messages are hashed one at a time instead of in parallel lanes.
 const FEW: usize = 4;
@@ -69,7 +67,6 @@ pub fn leaf_hash(leaf: &[u8]) -> Hash32 {
         .into()
 }
 
-/// Returns the leaf hash of each `leaf_bytes` chunk of `data`.
 pub fn leaf_hashes(data: &[u8], leaf_bytes: usize) -> Vec<Hash32> {
     if data.len() <= FEW * leaf_bytes {
         return data.chunks_exact(leaf_bytes).map(leaf_hash).collect();

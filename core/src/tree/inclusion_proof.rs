@@ -23,7 +23,6 @@ pub fn inclusion_paths(mut level: Vec<Hash32>, indices: &[usize]) -> Option<Vec<
     Some(paths)
 }
 
-/// Returns whether `path` proves that a leaf is at `index` in the tree with `root`.
 pub fn verify_inclusion(
     leaf_hash: &Hash32,
     index: u64,

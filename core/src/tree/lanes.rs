@@ -41,7 +41,6 @@ const INITIAL: [u32; 8] = [
     0x5be0_cd19,
 ];
 
-/// A SHA-256 implementation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Hasher {
     /// One message at a time with the `sha2` crate, which uses SHA instructions if present.
@@ -50,7 +49,6 @@ pub enum Hasher {
 }
 
 impl Hasher {
-    /// Returns the fastest implementation for this CPU.
     pub fn fastest() -> Self {
         if !has_sha_instructions() && Self::Avx2.is_present() {
             Self::Avx2

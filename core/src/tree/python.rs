@@ -108,7 +108,6 @@ fn tree_lanes() -> usize {
     super::lanes()
 }
 
-/// Adds the tree functions to the Python module.
 pub fn register(m: &Bound<'_, PyModule>) -> PyResult<()> {
     m.add_function(wrap_pyfunction!(short_sha256, m)?)?;
     m.add_function(wrap_pyfunction!(tree_lanes, m)?)?;

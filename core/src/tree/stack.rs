@@ -18,7 +18,6 @@ pub struct LeafStack {
 }
 
 impl LeafStack {
-    /// Appends a leaf hash.
     pub fn push(&mut self, leaf: Hash32) {
         self.root.take();
         let mut node = leaf;
@@ -36,7 +35,6 @@ impl LeafStack {
         }
     }
 
-    /// Removes the last leaf, if there is one.
     pub fn pop(&mut self) {
         self.root.take();
         for nodes in &mut self.levels {

@@ -47,13 +47,11 @@ const MAX_SINGLE_CHECKS: usize = 16;
 /// A signature to verify. The signed message is `prefix ‖ body`.
 #[derive(Debug, Clone, Copy)]
 pub struct Item<'a> {
-    /// The public key.
     pub key: &'a [u8; 32],
     /// The signature, `R ‖ S`.
     pub signature: &'a [u8; 64],
     /// The domain separator at the start of the message.
     pub prefix: &'a [u8],
-    /// The rest of the message.
     pub body: &'a [u8],
 }
 

@@ -7,7 +7,6 @@ use super::InForce;
 use crate::format::limits::ID_FUTURE_TOLERANCE_NS;
 use crate::format::{check_record_structure, BlockView, Code, EnvelopeView, Hash32, Refusal};
 
-/// The ledger settings and log position that a block is checked against.
 #[derive(Debug, Clone, Copy)]
 pub struct BlockContext<'a> {
     pub ledger_id: &'a Hash32,
@@ -27,9 +26,7 @@ pub struct CheckedBlock {
     /// Number of records, including CONT records.
     pub record_count: u32,
     pub envelope_count: u32,
-    /// The first sequence number of the next block.
     pub next_sequence: u64,
-    /// The earliest timestamp that the next block may have.
     pub min_next_timestamp_ns: u64,
     /// Number of signatures verified, including proofs of possession.
     pub signatures: u64,

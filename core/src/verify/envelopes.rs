@@ -24,7 +24,6 @@ const TASK_RECORDS: u32 = 1_024;
 /// Minimum number of keys worth checking on a separate thread.
 const TASK_KEYS: usize = 16;
 
-/// The results of [`verify_envelopes`].
 #[derive(Debug)]
 pub struct Verdicts {
     /// For each envelope, the reason for rejection, or `None` if it is valid.

@@ -178,7 +178,6 @@ fn build_block<'py>(
     })
 }
 
-/// Adds the verification bindings to the Python module.
 pub fn register(m: &Bound<'_, PyModule>) -> PyResult<()> {
     m.add_class::<BlockCheck>()?;
     m.add_class::<BlockHeader>()?;

@@ -10,10 +10,8 @@ use sha2::{Digest, Sha256};
 use super::batch::{verify_batch, verify_strict, Item, Lane, Seed};
 use crate::format::{Hash32, Key32, Voucher, VOUCHER_PREFIX};
 
-/// Domain separator for the hash that seeds a voucher batch.
 const SEED_PREFIX: &[u8] = b"tallystick/voucher-batch/v1\0";
 
-/// A voucher and the channel key that must have signed it.
 #[derive(Debug, Clone, Copy)]
 pub struct KeyedVoucher<'a> {
     pub key: Key32,
@@ -51,7 +49,6 @@ pub fn verify_vouchers(
     verify_batch(&items, seed, threads)
 }
 
-/// Returns whether one voucher's signature is valid.
 pub fn verify_voucher(keyed: &KeyedVoucher<'_>, ledger_id: &Hash32) -> bool {
     verify_strict(&item(keyed, &keyed.voucher.body(ledger_id)))
 }

@@ -125,7 +125,6 @@ def json_error(text: str, keys: Sequence[str | int], reason: str) -> SavedTextEr
 
 
 def did_you_mean(word: str, known: Iterable[str]) -> str:
-    """Returns a "did you mean" hint with the closest known word, or an empty string."""
     by_small_letters = {each.casefold(): each for each in known}
     close = get_close_matches(word.casefold(), by_small_letters, n=1)
     return f"; did you mean {by_small_letters[close[0]]}?" if close else ""

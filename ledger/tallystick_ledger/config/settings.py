@@ -121,13 +121,8 @@ def complaint(
     Unknown keys are reported first and missing keys last, because a misspelled key also causes a
     missing one.
 
-    Args:
-        model: The pydantic model.
-        problems: `ValidationError.errors()`.
-        path: The file that may contain the setting.
-        text: The file's contents.
-        variables: Names of the environment variables, which may contain the setting instead.
-        error_at: Locates a value in the text. Pass `json_error` for JSON.
+    `problems` is `ValidationError.errors()`. The setting is in `text`, read from `path`, or in one
+    of the environment variables named in `variables`. For JSON, pass `json_error` as `error_at`.
     """
     problem = min(problems, key=lambda each: _ORDER.get(each["type"], 1))
     keys: Sequence[str | int] = problem["loc"]
@@ -142,14 +137,10 @@ def complaint(
 
 
 def unknown_setting_hint(model: type, problem: Mapping[str, Any]) -> str:
-    """Returns a hint for an unknown setting: a similar name or missing quotes.
+    """Returns a hint for an `extra_forbidden` error: a similar name or missing quotes.
 
     TOML reads `[routes.gpt-4.1]` as a section `1` inside `gpt-4`, so an unknown section directly
-    below a user-chosen name is probably the rest of that name.
-
-    Args:
-        model: The pydantic model of the whole file.
-        problem: An `extra_forbidden` entry of `ValidationError.errors()`.
+    below a user-chosen name is probably the rest of that name. `model` describes the whole file.
     """
     keys, value = [str(key) for key in problem["loc"]], problem["input"]
     known = _names(model, keys[:-1])

@@ -42,7 +42,6 @@ class AppliedRows:
 
     @classmethod
     def decode(cls, row: bytes) -> "AppliedRows":
-        """Decodes a stored row, raising `ValueError` if its length is inconsistent."""
         if len(row) < HEAD.size:
             raise ValueError("the stored block results are truncated")
         envelope_count, sparse_count, effect_count = HEAD.unpack_from(row)
@@ -77,12 +76,10 @@ class AppliedRows:
         return bytes(results)
 
     def effects_of(self, envelope: int) -> bytes:
-        """Returns the encoded effects of the envelope at the given index."""
         end, count = self._effect_ends[envelope], self.effect_counts[envelope]
         return self.effects[(end - count) * EFFECT_BYTES : end * EFFECT_BYTES]
 
     def effects_of_record(self, envelope: int, index: int) -> Iterator[bytes]:
-        """Yields the encoded effects of record `index` in the given envelope."""
         end = self._effect_ends[envelope]
         numbers = range(end - self.effect_counts[envelope], end)
         first = bisect_left(

@@ -28,13 +28,8 @@ _RESERVED: Final = bytes(28)
 class BlockHeader:
     """The 64-byte header of a block.
 
-    Attributes:
-        timestamp_ns: Timestamp of the first record.
-        first_sequence: Sequence number of the first record, at least 1.
-        envelope_count: Number of envelopes, at least 1.
-        record_count: Number of records, including CONT records.
-        body_bytes: Total size of the envelopes, at most 1 MiB.
-        rules_version: The rules version under which the block is applied.
+    `timestamp_ns` and `first_sequence` (at least 1) are the first record's. The body is one or more
+    envelopes, at most 1 MiB in total. `record_count` includes CONT records.
     """
 
     timestamp_ns: TimestampNs
@@ -54,12 +49,10 @@ class BlockHeader:
 
     @property
     def next_sequence(self) -> SequenceNumber:
-        """The sequence number of the next block's first record."""
         return SequenceNumber(self.first_sequence + self.record_count)
 
     @property
     def min_next_timestamp_ns(self) -> TimestampNs:
-        """The earliest timestamp that the next block may have."""
         return TimestampNs(self.timestamp_ns + self.record_count)
 
     def encode(self) -> bytes:
@@ -77,7 +70,6 @@ class BlockHeader:
 
     @classmethod
     def decode(cls, data: bytes | memoryview) -> Self:
-        """Decodes a block header, raising `MalformedError` if it is invalid."""
         if len(data) != limits.BLOCK_HEADER_BYTES:
             raise MalformedError(f"invalid block header length: expected 64 bytes, got {len(data)}")
         magic, version, rules, timestamp, first, envelopes, records, body, reserved = (
@@ -97,8 +89,6 @@ class BlockHeader:
 
 @dataclass(frozen=True, slots=True)
 class Block:
-    """A parsed block: its header, envelopes and raw bytes."""
-
     header: BlockHeader
     envelopes: tuple[Envelope, ...]
     data: memoryview
@@ -142,13 +132,9 @@ def build(
     first_sequence: SequenceNumber,
     rules_version: int = RULES_VERSION,
 ) -> bytes:
-    """Encodes a block from already encoded envelopes.
+    """Encodes a block from one or more signed envelopes, at most 1 MiB in total.
 
-    Args:
-        envelopes: One or more signed envelopes, at most 1 MiB in total.
-        timestamp_ns: Timestamp of the first record.
-        first_sequence: Sequence number of the first record.
-        rules_version: The rules version under which the block is applied.
+    `timestamp_ns` and `first_sequence` are those of the first record.
 
     Raises:
         MalformedError: An envelope is malformed.

@@ -30,16 +30,13 @@ _CONT_PREFIX: Final = struct.pack("<HHHH", Kind.CONT, 0, 0, 0)
 
 
 def cont_count(content_bytes: int) -> int:
-    """Returns the number of CONT records needed for `content_bytes` bytes."""
     return -(-content_bytes // limits.CONT_PAYLOAD_BYTES)
 
 
 def encode(content: bytes, nonces: bytes) -> bytes:
-    """Encodes content as CONT records, padding the last one with zeros.
+    """Encodes up to 64 x 104 bytes as CONT records, padding the last one with zeros.
 
-    Args:
-        content: At most 64 x 104 bytes.
-        nonces: 16 random bytes per CONT record.
+    `nonces` has 16 random bytes per CONT record.
 
     Raises:
         FieldError: The content is too long, or the nonces are zero or have the wrong length.
@@ -133,10 +130,7 @@ def read(
 ) -> tuple[BytesLike, int, bytes]:
     """Validates a record's structure and returns its head, flags and CONT payload.
 
-    Args:
-        record: The record class that is decoding `data`.
-        data: The head followed by its CONT records.
-        counts: The allowed numbers of CONT records.
+    `data` is the head followed by its CONT records, whose number must be in `counts`.
 
     Raises:
         RecordError: UNKNOWN_FLAGS, CONT_NOT_ALLOWED or RESERVED_NONZERO, checked in this order.

@@ -57,14 +57,9 @@ HEADER: Final = Layout(
 class Header:
     """The signed 192-byte header of an envelope.
 
-    Attributes:
-        ledger_id: The id of the target ledger.
-        signer: The public key of the signer.
-        envelope_id: A client-generated id that must never be reused.
-        valid_until_ns: The time after which the envelope is no longer executed.
-        record_count: Number of records including CONT records, from 1 to 8,190.
-        records_root: The Merkle root of the records.
-        atomic: Whether the records succeed or fail together.
+    The client generates `envelope_id` and must never reuse it. The envelope is not executed after
+    `valid_until_ns`. `record_count`, from 1 to 8,190, includes CONT records, and `records_root` is
+    their Merkle root. If `atomic`, the records succeed or fail together.
     """
 
     ledger_id: LedgerId
@@ -99,7 +94,6 @@ class Header:
 
     @classmethod
     def decode(cls, data: bytes | memoryview) -> Self:
-        """Decodes an envelope header, raising `MalformedError` if it is invalid."""
         if len(data) != limits.ENVELOPE_HEADER_BYTES:
             raise MalformedError(
                 f"invalid envelope header length: expected 192 bytes, got {len(data)}"
@@ -174,7 +168,6 @@ class Envelope:
 
     @property
     def header_bytes(self) -> bytes:
-        """The encoded header."""
         return bytes(self.data[: limits.ENVELOPE_HEADER_BYTES])
 
     @property

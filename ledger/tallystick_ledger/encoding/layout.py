@@ -52,12 +52,10 @@ class Field:
 
     @property
     def end(self) -> int:
-        """The offset of the first byte after the field."""
         return self.start + self.size
 
     @property
     def format(self) -> str:
-        """The field's `struct` format string."""
         is_native = self.is_number and self.size in _FORMATS
         return _FORMATS[self.size] if is_native else f"{self.size}s"
 
@@ -68,17 +66,14 @@ class Field:
 
 
 def packed_at(start: int, item: "type[Packed]") -> Field:
-    """Declares a nested `Packed` value at offset `start`."""
     return Field(start, item.LAYOUT.size, pack=item.encode, unpack=item.decode)
 
 
 def u8_at(start: int, values: Values | None = None) -> Field:
-    """Declares a u8 field, optionally decoded as an enum, flag set or bool."""
     return _number_at(start, 1, values)
 
 
 def u16_at(start: int, values: Values | None = None) -> Field:
-    """Declares a u16 field, optionally decoded as an enum, flag set or bool."""
     return _number_at(start, 2, values)
 
 
@@ -99,7 +94,6 @@ def bytes_at(start: int, size: int) -> Field:
 
 
 def id_at(start: int) -> Field:
-    """Declares a 16-byte id field at offset `start`."""
     return bytes_at(start, ID_BYTES)
 
 
@@ -146,12 +140,8 @@ def or_none(field: Field) -> Field:
 class Layout:
     """A fixed-size, little-endian binary layout of named fields.
 
-    Attributes:
-        size: Total size in bytes.
-        fields: The fields by name, in ascending order of offset.
-        gaps: The (start, end) byte ranges that belong to no field.
-        pack: `struct.Struct.pack` for the fields, in order.
-        unpack: `struct.Struct.unpack` for the fields, in order.
+    `fields`, `pack` and `unpack` are in ascending order of offset. `gaps` holds the (start, end)
+    byte ranges that belong to no field.
     """
 
     def __init__(self, size: int, /, **fields: Field) -> None:
@@ -183,7 +173,6 @@ class Layout:
         ]
 
     def slice_of(self, name: str) -> slice:
-        """Returns the byte range of the named field."""
         field = self.fields[name]
         return slice(field.start, field.end)
 
@@ -200,7 +189,6 @@ class Layout:
                 require_uint(name, value, maximum)
 
     def write(self, source: object) -> bytes:
-        """Encodes the attributes of `source` according to the layout."""
         return self.pack(*self.values_of(source))
 
     def values_of(self, source: object) -> list[object]:
@@ -235,7 +223,6 @@ class Packed:
     LAYOUT: ClassVar[Layout]
 
     def encode(self) -> bytes:
-        """Encodes the value according to its layout."""
         return self.LAYOUT.write(self)
 
     @classmethod

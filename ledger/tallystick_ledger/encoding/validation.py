@@ -73,15 +73,9 @@ def check_block(
 ) -> Block:
     """Parses a block and validates its position in the log and all of its envelopes.
 
-    Args:
-        data: The encoded block.
-        ledger_id: The ledger's id.
-        max_lifetime_ns: The maximum envelope lifetime from the genesis.
-        next_sequence: The sequence number at which the block must start.
-        min_timestamp_ns: The earliest allowed timestamp.
-        rules_version: The rules version of the previous block.
-        operators: The genesis operator keys, which approve upgrades.
-        operator_quorum: Number of operator approvals that an upgrade needs.
+    The block must start at `next_sequence`. `rules_version` is the previous block's.
+    `max_lifetime_ns` and `operators` come from the genesis, and an upgrade needs `operator_quorum`
+    of their approvals.
 
     Raises:
         RefusedError: MALFORMED, ID_IN_FUTURE, or any code that `check_envelope` raises.

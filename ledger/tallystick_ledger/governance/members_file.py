@@ -41,7 +41,6 @@ FORMAT: Final = "tallystick/members/v1"
 
 
 def file_name(ledger_id: LedgerId) -> str:
-    """Returns the default name of a ledger's members file."""
     return f"members-{ledger_id.hex()[:16]}.json"
 
 
@@ -64,7 +63,6 @@ class History:
 
     @classmethod
     def from_genesis(cls, genesis: Genesis) -> Self:
-        """Returns the history of a ledger with no membership changes."""
         return cls(genesis, ((0, Membership.from_genesis(genesis)),))
 
     @classmethod
@@ -81,7 +79,6 @@ class History:
 
     @property
     def newest(self) -> Membership:
-        """The most recent membership."""
         return self.rosters[-1][1]
 
     def at(self, size: int) -> Membership:
@@ -199,7 +196,6 @@ class MembersFile:
     certificates: tuple[bytes, ...] = ()
 
     def encode(self) -> str:
-        """Returns the file's JSON text."""
         content = {
             "format": FORMAT,
             "genesis": to_base64(self.genesis.encode()),

@@ -40,13 +40,11 @@ class Member(GenesisNode):
 
     @classmethod
     def of(cls, raft_id: int, keys: NodeKeys, role: NodeRole) -> Self:
-        """Creates a member with no addresses."""
         named = (keys.transport_identity, keys.ledger_key, keys.cosigner_key)
         return cls(raft_id, *named, role=role)
 
     @classmethod
     def from_row(cls, row: NodeRow) -> Self:
-        """Creates a member from its row in the ledger's node table."""
         peer_address, *for_clients = row.addresses.split(" ")
         identity = row.next_keys.transport_identity
         return replace(
@@ -164,7 +162,6 @@ class Membership:
         return {**self.members, **self.invited, **self.gone}
 
     def others(self, raft_id: int) -> dict[int, Member]:
-        """Returns all members except `raft_id`."""
         return {each: member for each, member in self.members.items() if each != raft_id}
 
     def peers(self, raft_id: int) -> dict[int, Member]:
@@ -175,14 +172,12 @@ class Membership:
 
     @property
     def voters(self) -> frozenset[int]:
-        """The Raft ids of the voting members."""
         return frozenset(
             raft_id for raft_id, node in self.members.items() if node.role is NodeRole.VOTER
         )
 
     @property
     def learners(self) -> frozenset[int]:
-        """The Raft ids of the non-voting members."""
         return frozenset(self.members) - self.voters
 
     @property

@@ -72,7 +72,6 @@ class Recovery:
 
     @property
     def lost(self) -> frozenset[int]:
-        """The Raft ids of the nodes that are marked as lost."""
         return frozenset(each for each, known in self.incarnations.items() if known == LOST)
 
     @property
@@ -108,19 +107,15 @@ class Recovery:
         return hashlib.sha256(self.encode()).digest()
 
     def sign(self, operator: SigningKey) -> Signature:
-        """Returns an operator's signature over the recovery."""
         return operator.sign(RECOVERY_DOMAIN + self.encode())
 
 
 @dataclass(frozen=True, slots=True)
 class SignedRecovery:
-    """A node recovery with the operator signatures collected so far."""
-
     recovery: Recovery
     signatures: Mapping[PublicKey, Signature] = field(default_factory=dict)
 
     def signed_by(self, operator: SigningKey) -> Self:
-        """Returns a copy with the operator's signature added."""
         signature = self.recovery.sign(operator)
         return type(self)(self.recovery, {**self.signatures, operator.public_key: signature})
 
@@ -139,7 +134,6 @@ class SignedRecovery:
         )
 
     def encode(self) -> bytes:
-        """Returns the binary encoding of the recovery and its signatures."""
         body = self.recovery.encode()
         signatures = b"".join(key + each for key, each in sorted(self.signatures.items()))
         return len(body).to_bytes(2, "little") + body + signatures

@@ -47,13 +47,9 @@ _BETWEEN: Final = "\n---\n"
 class Restoration:
     """A statement that the ledger continues from an earlier log size after a restore.
 
-    Attributes:
-        origin: Identifies the ledger. See `checkpoints.origin_of`.
-        size: Number of envelopes kept.
-        root: The 32-byte Merkle root of the kept envelopes.
-        last_sequence: Sequence number of the last record kept.
-        time_ns: Time of the decision in Unix nanoseconds. Makes each restoration unique.
-        before: SHA-256 of the previous restoration's text, or empty for the first.
+    `origin` is from `checkpoints.origin_of`. `size`, `root` and `last_sequence` describe the
+    envelopes that are kept. `time_ns`, the Unix time of the decision, makes each restoration
+    unique. `before` is the SHA-256 of the previous restoration's text, or empty for the first.
     """
 
     origin: str
@@ -98,11 +94,8 @@ class Restoration:
 class Decision:
     """A restoration with the operators and nodes whose signatures were verified.
 
-    Attributes:
-        restoration: The signed statement.
-        operators: Keys of the operators that signed.
-        nodes: Raft ids of the nodes that attested that their logs end there.
-        missing: Number of further operator signatures that the genesis requires, or 0.
+    `nodes` holds the Raft ids of those that attested that their logs end there. `missing` is the
+    number of further operator signatures that the genesis requires.
     """
 
     restoration: Restoration
@@ -201,7 +194,6 @@ def explains(restorations: Iterable[Restoration], size: int, at_s: int) -> Resto
 
 
 def hash_of(note: Note) -> bytes:
-    """Returns the SHA-256 hash of a restoration's text."""
     return hashlib.sha256(note.text.encode()).digest()
 
 

@@ -153,12 +153,8 @@ def sign(
 ) -> Note:
     """Returns a checkpoint with one node's log signature and cosignature.
 
-    Args:
-        genesis: The ledger's genesis.
-        node: The signing node.
-        signing_keys: The node's ledger key and cosigner key.
-        tree: The tree's size and root.
-        log_time_ns: Timestamp of the last block in the tree.
+    `signing_keys` is (ledger key, cosigner key), `tree` is (size, root), and `log_time_ns` is the
+    timestamp of the last block in the tree.
 
     Raises:
         FieldError: A key does not belong to the node.

@@ -33,15 +33,10 @@ from tallystick_ledger.results import Cause
 
 @dataclass(frozen=True, slots=True)
 class Half:
-    """One leg of a cross-ledger payment, on a single ledger.
+    """One leg of a cross-ledger payment: a capture or transfer on a single ledger.
 
-    Attributes:
-        ledger_id: The ledger on which the leg took place.
-        sequence: Sequence number of the capture or transfer.
-        timestamp_ns: That record's timestamp, by that ledger's clock.
-        debit_account: The payer's account, or the relayer's on the destination ledger.
-        credit_account: The relayer's account, or the payee's on the destination ledger.
-        amount: The amount in minor units.
+    The payer pays the relayer on the source ledger, and the relayer pays the payee on the
+    destination ledger. `timestamp_ns` is by that ledger's clock, and `amount` in minor units.
     """
 
     ledger_id: LedgerId
@@ -56,10 +51,7 @@ class Half:
 class Crossing:
     """A verified cross-ledger payment: the payer's charge and the payee's delivery.
 
-    Attributes:
-        hold: The hold on the payer's ledger.
-        charged: The payer's payment to the relayer, including the fee.
-        delivered: The relayer's payment to the payee.
+    `hold` is on the payer's ledger. `charged` goes to the relayer and includes the fee.
     """
 
     hold: HoldId
@@ -68,12 +60,10 @@ class Crossing:
 
     @property
     def payer(self) -> AccountId:
-        """The account that was charged on the source ledger."""
         return self.charged.debit_account
 
     @property
     def payee(self) -> AccountId:
-        """The account that was paid on the destination ledger."""
         return self.delivered.credit_account
 
     @property

@@ -22,15 +22,9 @@ _LEAF: Final = struct.Struct("<HHIQQ192s64s32s32s")
 class Leaf:
     """A 344-byte log leaf that commits to an envelope, its position and its outcome.
 
-    Attributes:
-        rules_version: The rules version of the envelope's block.
-        record_count: Number of records, including CONT records.
-        first_sequence: Sequence number of the first record.
-        timestamp_ns: Timestamp of the first record.
-        header: The 192-byte envelope header.
-        signature: The envelope's signature as stored in the log.
-        results_root: Merkle root of the 16-byte results.
-        effects_root: Merkle root of the 128-byte effects.
+    `record_count` includes CONT records, and `timestamp_ns` is the first record's. `header` is the
+    envelope's 192-byte header, and `signature` is as stored in the log. The Merkle roots cover the
+    16-byte results and the 128-byte effects.
     """
 
     rules_version: int
@@ -56,12 +50,10 @@ class Leaf:
         )
 
     def leaf_hash(self) -> bytes:
-        """Returns the leaf's Merkle hash."""
         return merkle.leaf_hash(self.encode())
 
     @classmethod
     def decode(cls, data: bytes) -> Self:
-        """Decodes a leaf, raising `RowError` if its length or version is wrong."""
         if len(data) != limits.LEAF_BYTES:
             raise RowError(
                 f"invalid log leaf length: expected {limits.LEAF_BYTES} bytes, got {len(data)}"

@@ -39,7 +39,6 @@ def node_hash(left: bytes, right: bytes) -> bytes:
 
 
 def tree_root(leaves: Iterable[BytesLike]) -> bytes:
-    """Returns the Merkle root of the given leaves."""
     return root_of_hashes(leaf_hash(leaf) for leaf in leaves)
 
 
@@ -63,7 +62,6 @@ def root_of_in_python(data: BytesLike, leaf_bytes: int) -> bytes:
 
 
 def root_of_hashes(leaf_hashes: Iterable[bytes]) -> bytes:
-    """Returns the Merkle root of the given leaf hashes."""
     level = list(leaf_hashes)
     if not level:
         return EMPTY_ROOT
@@ -105,7 +103,6 @@ class Frontier:
             raise FieldError("invalid Merkle frontier: each peak must be 32 bytes")
 
     def extended(self, leaf_hashes: Iterable[bytes]) -> Self:
-        """Returns the frontier after appending the given leaf hashes."""
         size, peaks = self.size, list(self.peaks)
         for value in leaf_hashes:
             peaks.append(value)
@@ -118,7 +115,6 @@ class Frontier:
         return type(self)(size, tuple(peaks))
 
     def root(self) -> bytes:
-        """Returns the tree's Merkle root."""
         if not self.peaks:
             return EMPTY_ROOT
         root = self.peaks[-1]

@@ -65,7 +65,6 @@ class NoteKey:
 
     @property
     def key_id(self) -> bytes:
-        """The 4-byte id that identifies this key in signature lines."""
         hashed = self.name.encode() + b"\n" + self._typed()
         return hashlib.sha256(hashed).digest()[:_KEY_ID_BYTES]
 

@@ -50,12 +50,9 @@ Path = tuple[bytes, ...]
 
 @dataclass(frozen=True, slots=True)
 class ProvedEffect:
-    """An effect with its inclusion proof in the envelope's effects tree.
+    """A 128-byte effect with its bottom-up inclusion proof in the envelope's effects tree.
 
-    Attributes:
-        position: The effect's index among the effects of its envelope.
-        data: The 128-byte effect.
-        path: The inclusion proof, from the bottom up.
+    `position` is its index among the envelope's effects.
     """
 
     position: int
@@ -97,7 +94,6 @@ class SignedReceipt:
 
     @property
     def sequence(self) -> SequenceNumber:
-        """The record's sequence number."""
         return SequenceNumber(self.leaf.first_sequence + self.record_index)
 
     @property
@@ -116,11 +112,9 @@ class SignedReceipt:
 
     @property
     def outcome(self) -> Result:
-        """The record's decoded result."""
         return Result.decode(self.result)
 
     def decoded_effects(self) -> tuple[Effect, ...]:
-        """Returns the decoded effects that the receipt proves."""
         return tuple(Effect.decode(effect.data) for effect in self.effects)
 
     def with_checkpoint(self, note: Note) -> Self:

@@ -133,7 +133,6 @@ def add(left: Point, right: Point) -> Point:
 
 
 def double(point: Point) -> Point:
-    """Doubles a curve point."""
     a = point.x * point.x % P
     b = point.y * point.y % P
     c = 2 * point.z * point.z % P
@@ -166,7 +165,6 @@ def multiply_both(scalar1: int, point1: Point, scalar2: int, point2: Point) -> P
 
 
 def multiply_by_cofactor(point: Point) -> Point:
-    """Multiplies a point by the cofactor, 8."""
     return double(double(double(point)))
 
 

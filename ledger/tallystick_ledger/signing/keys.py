@@ -19,8 +19,6 @@ POSSESSION_DOMAIN: Final = b"tallystick/possession/v1\0"
 
 
 class SigningKey:
-    """An Ed25519 private key."""
-
     __slots__ = ("_public_key", "_sealer", "_secret")
 
     def __init__(self, seed: bytes) -> None:
@@ -40,7 +38,6 @@ class SigningKey:
 
     @property
     def public_key(self) -> PublicKey:
-        """The 32-byte public key."""
         return self._public_key
 
     @property
@@ -56,7 +53,6 @@ class SigningKey:
         return self._sealer
 
     def sign(self, message: bytes) -> Signature:
-        """Returns the 64-byte signature of `message`."""
         sealer = self.sealer
         if sealer is not None:
             return Signature(sealer.sign(message))

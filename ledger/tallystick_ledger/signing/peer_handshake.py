@@ -49,12 +49,9 @@ def shared_secret(own: SigningKey, other: PublicKey, ledger_id: LedgerId) -> byt
 
 
 def prove(secret: bytes, sender: PublicKey, nonce: bytes) -> bytes:
-    """Returns the handshake message, authenticated with an HMAC under `secret`.
+    """Returns the handshake message, with an HMAC under the secret shared with the receiver.
 
-    Args:
-        secret: The secret shared with the receiving node.
-        sender: The sender's public key.
-        nonce: `NONCE_BYTES` bytes that the sender has never used before.
+    `nonce` is `NONCE_BYTES` bytes that the sender has never used before.
 
     Raises:
         FieldError: The nonce has the wrong length.

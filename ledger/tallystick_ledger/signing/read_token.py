@@ -46,10 +46,7 @@ _LAYOUT: Final = struct.Struct("<4sHH32sQ64s")
 class ReadToken:
     """A key's signature over one read request, with an expiry time.
 
-    Attributes:
-        key: The caller's 32-byte public key.
-        expires_at_ns: The expiry time, by the node's clock.
-        signature: The 64-byte signature by `key` over `signed_bytes`.
+    `signature` covers `signed_bytes`. `expires_at_ns` is by the node's clock.
     """
 
     key: PublicKey

@@ -15,7 +15,6 @@ class AmountRangeError(LedgerError):
 
 
 def fits(value: int) -> bool:
-    """Returns whether `value` fits in an unsigned 128-bit integer."""
     return 0 <= value <= MAX_AMOUNT
 
 

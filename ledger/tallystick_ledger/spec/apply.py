@@ -32,8 +32,6 @@ class BlockError(LedgerError, ValueError):
 
 @dataclass(frozen=True, slots=True)
 class AppliedEnvelope:
-    """The first sequence number, outcome and log leaf of an applied envelope."""
-
     first_sequence: SequenceNumber
     outcome: Outcome
     leaf: Leaf
@@ -41,8 +39,6 @@ class AppliedEnvelope:
 
 @dataclass(frozen=True, slots=True)
 class AppliedBlock:
-    """The header of an applied block and the outcome of each envelope."""
-
     header: BlockHeader
     envelopes: tuple[AppliedEnvelope, ...]
 
@@ -60,12 +56,10 @@ class AppliedBlock:
 
     @property
     def effect_counts(self) -> tuple[int, ...]:
-        """The number of effects of each envelope."""
         return tuple(len(envelope.outcome.effects) for envelope in self.envelopes)
 
     @property
     def leaf_hashes(self) -> tuple[bytes, ...]:
-        """The hash of each envelope's log leaf."""
         return tuple(envelope.leaf.leaf_hash() for envelope in self.envelopes)
 
 

@@ -88,7 +88,6 @@ def own_spend_key(state: State, place: Place, key: PublicKey, *, or_meter: bool 
 
 
 def is_spend(state: State, place: Place) -> bool:
-    """Returns whether the record was signed by a SPEND key."""
     return state.keys[place.signing_key].scope is Scope.SPEND
 
 

@@ -16,7 +16,6 @@ from tallystick_ledger.state_rows import KeyRow, KeyStatus, LineRow
 
 
 def is_in_time(key: KeyRow, timestamp_ns: TimestampNs) -> bool:
-    """Returns whether a key has not yet expired at `timestamp_ns`."""
     return key.until_ns == 0 or key.until_ns > timestamp_ns
 
 
@@ -56,7 +55,6 @@ def chain_of(state: State, key: PublicKey) -> list[PublicKey]:
 
 
 def keys_of(state: State, line: PublicKey) -> list[KeyRow]:
-    """Returns all keys of a rotation chain."""
     others = [row.key for row in state.lines.members(line) if row.key != line]
     return [state.keys[key] for key in (line, *others)]
 

@@ -192,7 +192,6 @@ def _desired_voter_count(state: State) -> int:
 
 
 def _check_voters(state: State, wish: NodeRole) -> None:
-    """Checks that adding a voter would not exceed `MAX_NODES`."""
     has_room = wish is not NodeRole.VOTER or _desired_voter_count(state) < MAX_NODES
     require(has_room, Code.CAP_EXCEEDED)
 

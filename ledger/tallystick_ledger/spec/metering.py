@@ -212,7 +212,6 @@ def _named_destination(state: State, hold: HoldRow, record: Capture) -> Destinat
 
 
 def _quote_of(state: State, hold: HoldRow) -> QuoteRow | None:
-    """Returns the quote that prices a hold, or None."""
     if hold.mode is not ReserveMode.QUOTE:
         return None
     return state.quotes[QuoteId(state.terms[hold.hold].card)]
@@ -258,7 +257,6 @@ def _hold_of_party(state: State, place: Place, hold_id: HoldId) -> HoldRow:
 
 
 def _check_open_and_not_due(hold: HoldRow, timestamp_ns: TimestampNs) -> None:
-    """Checks that a hold is open and has not expired, even if not yet swept."""
     require(hold.status not in _ENDED_BY_PAYEE, Code.HOLD_ENDED)
     require(hold.status is not HoldStatus.EXPIRED, Code.HOLD_EXPIRED)
     require(hold.expires_at_ns > timestamp_ns, Code.HOLD_EXPIRED)

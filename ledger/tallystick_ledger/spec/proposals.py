@@ -75,7 +75,6 @@ def agree(state: State, place: Place) -> None:
 
 
 def quorum_of(state: State) -> int:
-    """Returns the current operator quorum."""
     row = state.quorum.get(None)
     return state.genesis.operator_quorum if row is None else row.quorum
 

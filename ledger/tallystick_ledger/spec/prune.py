@@ -88,7 +88,6 @@ def _prune_cards(state: State, now_ns: TimestampNs) -> None:
 
 
 def _prune_orders(state: State, now_ns: TimestampNs) -> None:
-    """Deletes expired operator proposals."""
     for order in list(state.orders):
         if order.timestamp_ns + ORDER_LIFETIME_NS < now_ns:
             state.orders.remove(order.proposed_at)

@@ -31,7 +31,6 @@ class Awaited(LedgerError):  # noqa: N818 - an outcome, not an error
 
 
 def require(condition: bool, code: Code) -> None:
-    """Rejects the record with `code` unless `condition` holds."""
     if not condition:
         raise Refused(code)
 

@@ -95,7 +95,6 @@ def principal(state: State, place: Place, record: Principal) -> list[Effect]:
 
 
 def key(state: State, place: Place, record: Key) -> list[Effect]:
-    """Executes KEY by dispatching on its operation."""
     operation = {
         KeyOperation.ADD: key_add,
         KeyOperation.REVOKE: key_revoke,

@@ -58,15 +58,10 @@ from tallystick_ledger.state_rows import (
 
 @dataclass(frozen=True, slots=True)
 class Deal:
-    """The accounts, mandate and prices to which a RESERVE refers.
+    """The accounts, mandate and prices to which a RESERVE refers, and the new hold's id.
 
-    Attributes:
-        hold: The new hold's id.
-        payer: The account that pays.
-        payee: The account for which the funds are reserved.
-        mandate: The mandate under which the payee signs, or None if the payer signs.
-        prices: The rate card or quote, or None for a FLAT hold.
-        debt: The amount that may be charged above the maximum.
+    `mandate` is None if the payer signs, and `prices` for a FLAT hold. `debt` may be charged above
+    the maximum.
     """
 
     hold: HoldId
@@ -79,12 +74,9 @@ class Deal:
 
 @dataclass(frozen=True, slots=True)
 class Money:
-    """How a hold is funded, and the spending limits that it counts against.
+    """How a hold is funded, and the spending limits that apply, in their current windows.
 
-    Attributes:
-        own: The payer's part.
-        shares: The grants' parts, in payment order.
-        limits: The spending limits that apply, in their current windows.
+    `own` is the payer's part, and `shares` are the grants' parts in payment order.
     """
 
     own: Amount

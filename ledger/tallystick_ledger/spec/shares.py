@@ -39,11 +39,10 @@ _NO_ORIGIN: Final = HoldId(NO_ID)
 
 @dataclass(frozen=True, slots=True)
 class Agreed:
-    """The model and regions of a charge, which decide whether a grant is eligible.
+    """The name ids of a charge's model and regions, which decide whether a grant is eligible.
 
-    Attributes:
-        model: The model's name id, or zero for a flat hold.
-        regions: Name ids of the permitted or actual regions. Empty if unspecified.
+    `model` is zero for a flat hold. `regions` are the permitted or actual ones, empty if
+    unspecified.
     """
 
     model: bytes = NO_ID
@@ -56,7 +55,6 @@ class Agreed:
 
     @classmethod
     def by_meter(cls, record: Meter) -> Self:
-        """Returns the model and region of a METER record."""
         region = record.usage.region
         return cls(record.model, () if region == NO_ID else (region,))
 

@@ -26,15 +26,9 @@ from tallystick_ledger.state_rows import KeyStatus, ReferenceRow
 class Place:
     """The execution context of a record: its signer and its position in the log.
 
-    Attributes:
-        signing_key: The registered key in the envelope's header.
-        principal: The principal that owns the signing key.
-        envelope_id: The envelope's id.
-        index: The record's index in its envelope, counting CONT records.
-        sequence_number: The record's sequence number.
-        timestamp_ns: The block's timestamp plus the record's index in the block.
-        citations: The earlier payments that the block cites.
-        head: The record's 128-byte head.
+    `index` is within the envelope, counting CONT records. `timestamp_ns` is the block's plus the
+    record's index in the block. `citations` are the earlier payments that the block cites, and
+    `head` is the record's 128-byte head.
     """
 
     signing_key: PublicKey
@@ -47,7 +41,6 @@ class Place:
     head: bytes
 
     def derived_id(self, state: State) -> bytes:
-        """Returns the id of the object that the record creates."""
         return object_id(state.ledger_id, self.principal, self.envelope_id, self.index)
 
 

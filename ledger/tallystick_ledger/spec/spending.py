@@ -38,19 +38,11 @@ def check_limits(
     pin: bytes | None = None,
     payee: AccountId | None = None,
 ) -> list[LimitRow]:
-    """Checks a payment against all spending limits that apply, and returns them.
+    """Checks a payment against all spending limits that apply, without modifying `state`.
 
-    Args:
-        state: Not modified.
-        place: The record's context.
-        payer: The paying account.
-        amount: The amount to spend.
-        debt: The additional amount that may be charged as debt.
-        pin: The id of the hold or channel, or None for an immediate payment.
-        payee: The account for which the amount is reserved.
-
-    Returns:
-        The limits' rows, reset if their windows have ended.
+    Returns the limits' rows, reset if their windows have ended. `debt` may be charged in addition
+    to `amount`. `pin` is the hold or channel that reserves for `payee`, or None for an immediate
+    payment.
 
     Raises:
         Refused: ZONE_HORIZON or LIMIT_EXCEEDED for the first limit that fails; CAP_EXCEEDED for the

@@ -225,7 +225,6 @@ class State:
         self._make_schedules()
 
     def _make_schedules(self) -> None:
-        """Creates the schedules that order rows by their expiry or pruning time."""
         self.expiring_holds = Schedule(
             self.holds, lambda row: row.expires_at_ns if row.is_open else None
         )

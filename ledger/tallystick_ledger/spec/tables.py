@@ -116,11 +116,9 @@ class Table(Generic[Key, Row]):
         return None if key is None else self._rows[key]
 
     def members(self, group: Hashable) -> list[Row]:
-        """Returns the rows of a group."""
         return [self._rows[key] for key in self._groups.get(group, ())]
 
     def count(self, group: Hashable) -> int:
-        """Returns the number of rows in a group."""
         return len(self._groups.get(group, ()))
 
     def put(self, key: Key, row: Row) -> None:
@@ -139,7 +137,6 @@ class Table(Generic[Key, Row]):
         self._link(key, row)
 
     def remove(self, key: Key) -> None:
-        """Deletes an existing row and updates the indexes."""
         old = self._rows.pop(key)
         self._unlink(key, old)
         self._journal.note(lambda: self.put(key, old))
@@ -187,7 +184,6 @@ class Schedule(Generic[Key, Row]):
         table.schedules.append(self)
 
     def enter(self, key: Key, row: Row) -> None:
-        """Schedules a row that was just inserted or updated."""
         moment = self._moment_of(row)
         if moment is not None:
             heappush(self._entries, (moment, self._then_by(row), key))

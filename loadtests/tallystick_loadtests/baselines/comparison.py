@@ -38,7 +38,6 @@ class Pair:
 
     @property
     def of_ledger(self) -> Figures:
-        """The ledger's throughput and latency."""
         latency_ms = self.ledger.latency_ms
         return Figures(self.ledger.transfers_per_s, latency_ms["p50"], latency_ms["p99"])
 
@@ -73,7 +72,6 @@ class Comparison:
         return round(statistics.median(pair.per_verification for pair in self.pairs), 2)
 
     def as_json(self) -> dict[str, object]:
-        """Returns the medians and all individual runs as a JSON object."""
         content: dict[str, object] = {"profile": self.profile, "beside": self.beside}
         content |= {name: asdict(figures) for name, figures in self.medians.items()}
         if self.per_verification is not None:
@@ -86,8 +84,6 @@ class Comparison:
 
 @dataclass(frozen=True, slots=True)
 class Comparisons:
-    """All comparisons of one `tallystick bench --beside` run."""
-
     nodes: int
     seconds: float
     comparisons: tuple[Comparison, ...]
@@ -99,7 +95,6 @@ class Comparisons:
         return Machine(*map(statistics.median, zip(*map(astuple, runs), strict=True)))
 
     def as_json(self) -> dict[str, object]:
-        """Returns the object that `--json` prints."""
         return {
             "nodes": self.nodes,
             "seconds": self.seconds,
@@ -120,16 +115,10 @@ def compare(
     seconds: float,
     pairs: int,
 ) -> Comparisons:
-    """Runs `pairs` pairs of ledger and baseline runs for each baseline and profile.
+    """Runs `pairs` pairs of ledger and baseline runs, of `seconds` each, per baseline and profile.
 
-    Args:
-        names: The baseline systems.
-        profile: The workload, or None for all profiles that each baseline supports.
-        directory: A scratch directory on a real disk.
-        screen: Shows progress.
-        nodes: Number of nodes in the ledger's clusters.
-        seconds: Duration of each measurement.
-        pairs: Number of paired runs per baseline and profile.
+    A `profile` of None runs all that each baseline supports. `directory` is scratch space on a real
+    disk.
 
     Raises:
         BenchError: A baseline is missing, unsupported or failed, or a run was invalid.

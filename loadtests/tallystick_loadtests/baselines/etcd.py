@@ -132,7 +132,6 @@ class Etcd:
 
 
 def _is_healthy(address: str) -> bool:
-    """Returns whether an etcd member's `/health` endpoint responds with 200."""
     connection = HTTPConnection(address, timeout=HEALTH_TIMEOUT_S)
     try:
         connection.request("GET", "/health")

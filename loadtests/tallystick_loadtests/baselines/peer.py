@@ -14,8 +14,6 @@ _VERSION = re.compile(r"\d+(?:\.\w+)+")
 
 
 class PeerName(StrEnum):
-    """A baseline system that `--beside` accepts."""
-
     ETCD = "etcd"
     POSTGRES = "postgres"
 
@@ -24,9 +22,8 @@ class PeerName(StrEnum):
 class Figures:
     """The throughput and latency of one run, or their ratios between two runs.
 
-    Attributes:
-        transfers_per_s: Transfers per second, or puts per second for etcd.
-        p50_ms, p99_ms: Latency per message. In `bulk`, per whole envelope or transaction.
+    For etcd, a put is a transfer. Latency is per message: in `bulk`, a whole envelope or
+    transaction.
     """
 
     transfers_per_s: float
@@ -34,12 +31,10 @@ class Figures:
     p99_ms: float
 
     def over(self, other: Self) -> "Figures":
-        """Returns the ratio of each measurement to the corresponding one in `other`."""
         return _each(lambda pair: round(pair[0] / pair[1], 3), (self, other))
 
 
 def medians(runs: Sequence[Figures]) -> Figures:
-    """Returns the median of each measurement across runs."""
     return _each(lambda values: round(statistics.median(values), 3), runs)
 
 
@@ -48,8 +43,6 @@ def _each(combine: Callable[[tuple[float, ...]], float], runs: Sequence[Figures]
 
 
 class Peer(Protocol):
-    """A baseline system with which the ledger is compared."""
-
     @property
     def title(self) -> str:
         """The system's name and version, for display."""

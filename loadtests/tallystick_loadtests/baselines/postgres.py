@@ -55,8 +55,6 @@ _FAILED: Final = re.compile(r"^number of failed transactions: ([1-9].*)", re.MUL
 
 
 class Postgres:
-    """The PostgreSQL baseline: a primary with synchronous standbys."""
-
     profiles = (Profile.LONE, Profile.CALLERS, Profile.BULK)
 
     def __init__(self, binaries: Path, user: pwd.struct_passwd | None, version: str) -> None:
@@ -164,7 +162,6 @@ class Postgres:
         return programs.run(self._binaries / name, *options)
 
     def _query(self, programs: Programs, sql: str) -> str:
-        """Runs SQL with `psql` and returns its output."""
         options = ("--no-psqlrc", "--quiet", "--no-align", "--tuples-only", "--set=ON_ERROR_STOP=1")
         return self._run(programs, "psql", *options, f"--command={sql}").strip()
 

@@ -35,8 +35,6 @@ def environment_without(prefix: str) -> dict[str, str]:
 
 @dataclass(frozen=True, slots=True)
 class Server:
-    """A running server process and its log file."""
-
     process: subprocess.Popen[str]
     log: Path
 

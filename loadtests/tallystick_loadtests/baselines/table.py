@@ -12,7 +12,6 @@ from tallystick_loadtests.machine import processor
 
 
 def print_comparisons(found: Comparisons, console: Console) -> None:
-    """Prints each comparison's medians and ratios, and the machine's measurements."""
     table = Table("profile", "system", box=box.MARKDOWN)
     for name in ("transfers/s", "p50 ms", "p99 ms"):
         table.add_column(name, justify="right")

@@ -21,12 +21,7 @@ from tallystick_loadtests.pacing import Pacer
 class CallerDriver:
     """Runs `callers` tasks that share one SDK client and each await one transfer.
 
-    Attributes:
-        target: The cluster under test.
-        party: The owner of all accounts used.
-        callers: Number of concurrent tasks.
-        generator: Chooses accounts and amounts.
-        outcome: See `Driver`.
+    `party` owns all accounts used. For `outcome`, see `Driver`.
     """
 
     target: Target
@@ -36,7 +31,6 @@ class CallerDriver:
     outcome: Outcome = field(default_factory=Outcome)
 
     async def run(self, pacer: Pacer) -> None:
-        """Connects, starts the pacer and sends transfers until the pacer stops."""
         target, party = self.target, self.party
         signer = Signer(SigningKey(party.seed), party.principal)
         async with AsyncClient(

@@ -112,7 +112,6 @@ def check(directory: _OwnDirectory) -> None:
 
 
 def _print(report: SwarmReport) -> None:
-    """Prints the report as text."""
     for name, each in report.by_name.items():
         latency_ms = each.latency_ms
         typer.echo(

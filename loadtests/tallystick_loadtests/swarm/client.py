@@ -28,7 +28,6 @@ class SwarmClient:
     """Submits messages to the leader, following redirects and retrying failures."""
 
     def __init__(self, target: Target, sleep: Callable[[float], None] = time.sleep) -> None:
-        """Creates a client that waits between retries by calling `sleep`."""
         self._leader = Leader(target)
         self._credentials = grpc.ssl_channel_credentials(target.ca_pem)
         self._submits: dict[str, Submit] = {}

@@ -33,12 +33,8 @@ _POPULATION: Final = "population.json"
 class Told:
     """The statistics that one Locust worker reports.
 
-    Attributes:
-        signed: Number of envelopes signed before the users started.
-        signed_late: Number of envelopes signed during the run, which slowed the users down.
-        cpu_s: User plus system CPU time during the run.
-        wall_s: Duration of the run.
-        transfers: Number of successful transfers.
+    `signed` envelopes were ready before the users started, while `signed_late` ones slowed them
+    down. `cpu_s` is user plus system time, and `transfers` counts successful ones.
     """
 
     signed: int
@@ -101,7 +97,6 @@ class LoadDirectory:
         (self.path / f"acknowledged-{os.getpid()}").write_bytes(b"".join(acknowledged))
 
     def told(self) -> list[Told]:
-        """Reads the statistics of all workers."""
         paths = sorted(self.path.glob("told-*.json"))
         return [Told(**json.loads(path.read_text())) for path in paths]
 

@@ -13,13 +13,9 @@ BOUND_SHARE = 0.9
 
 @dataclass(frozen=True, slots=True)
 class Requests:
-    """The counts, rate and latency of one type of Locust request.
+    """The counts, mean rate up to the last request, and latency of one type of Locust request.
 
-    Attributes:
-        requests: Total number of requests.
-        failures: Number of failed requests.
-        per_s: Mean rate from the start to the last request.
-        latency_ms: p50, p99 and max. Locust rounds to about two significant digits.
+    `latency_ms` has p50, p99 and max. Locust rounds to about two significant digits.
     """
 
     requests: int
@@ -30,23 +26,14 @@ class Requests:
 
 @dataclass(frozen=True, slots=True)
 class SwarmReport:
-    """The results of one Locust run.
+    """The results of one Locust run, `by_name` for `transfer` and `bulk` requests.
 
-    Attributes:
-        nodes: Number of nodes in the cluster.
-        users: Peak number of concurrent users, including the `bulk_users`.
-        workers: Number of Locust worker processes; 0 for a single process.
-        seconds: Duration of the run.
-        transfers_per_s: Successful transfers per second.
-        by_name: Statistics for `transfer` and `bulk` requests.
-        signed_late: Number of envelopes signed during the run; should be 0.
-        locust_busy: CPU utilization of the busiest Locust process.
-        locust_bound: Whether Locust itself was the bottleneck.
-        cpu_s: CPU time by process. `client` is the sum of all Locust processes.
-        acknowledged: Number of acknowledged envelopes.
-        lost: Number of acknowledged envelopes not found on disk.
-        machine: The machine's baseline speeds.
-        git_commit: The commit that was measured.
+    `users` is the peak, including `bulk_users`. `workers` is 0 for a single process.
+    `transfers_per_s` counts successful ones. `signed_late` counts envelopes signed during the run,
+    and should be 0. `lost` counts `acknowledged` envelopes not found on disk.
+
+    `locust_busy` is the busiest Locust process's CPU utilization, and `locust_bound` means Locust
+    was the bottleneck. `cpu_s` is by process, with all of Locust's summed as `client`.
     """
 
     nodes: int
@@ -67,12 +54,10 @@ class SwarmReport:
 
     @property
     def failures(self) -> int:
-        """The total number of failed requests."""
         return sum(each.failures for each in self.by_name.values())
 
 
 def requests_of(statistics: list[dict[str, Any]]) -> dict[str, Requests]:
-    """Converts Locust's JSON statistics to results by request name."""
     return {each["name"]: _requests(each) for each in statistics}
 
 
@@ -109,6 +94,5 @@ def busiest(told: list[Told]) -> float:
 
 
 def transfers_per_s(told: list[Told]) -> float:
-    """Returns the combined transfer rate of all workers."""
     wall_s = max((each.wall_s for each in told), default=0.0)
     return round(sum(each.transfers for each in told) / wall_s, 1) if wall_s else 0.0

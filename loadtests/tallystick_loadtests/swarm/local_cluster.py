@@ -54,6 +54,5 @@ class TemporaryCluster:
 
 
 def _command(name: str, directory: Path) -> int:
-    """Runs a subcommand of the `swarm` module and returns its exit code."""
     command = [sys.executable, "-m", MODULE, name, "--dir", str(directory)]
     return subprocess.run(command, check=False, timeout=TIMEOUT_S).returncode

@@ -26,9 +26,7 @@ MARGIN_NS: Final = 60_000_000_000
 class Pool:
     """A queue of pre-signed envelopes that discards those about to expire.
 
-    Attributes:
-        make: Signs the given number of messages.
-        per_slice: Number of messages to sign before yielding to other greenlets.
+    `make` signs a given number, `per_slice` at a time before yielding to other greenlets.
     """
 
     make: Callable[[int], list[bytes]]
@@ -65,7 +63,6 @@ class Pool:
 
 
 def single_pool(population: Population) -> Pool:
-    """Creates a pool of single-transfer envelopes."""
     return Pool(lambda count: single_messages(_seed(), population, count), SINGLES_PER_SLICE)
 
 

@@ -75,11 +75,9 @@ class SwarmSettings:
 
     @property
     def length_s(self) -> float:
-        """The duration of the run in seconds, including all steps."""
         return self.step_s * len(self.steps) if self.steps else self.seconds
 
     def arguments(self) -> list[str]:
-        """Returns the command-line arguments for the Locust master or single process."""
         share = max(1, self.workers)
         singles = SINGLES_PER_S * self.length_s
         if self.user_rate:

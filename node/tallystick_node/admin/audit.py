@@ -48,8 +48,7 @@ _SEED_BYTES: Final = 32
 class AuditError(NodeError):
     """The audit found an invalid block or a mismatch with a signed checkpoint.
 
-    Attributes:
-        block: The 1-based number of the invalid block, or 0 if no single block is at fault.
+    `block` is the 1-based number of the invalid block, or 0 if no single block is at fault.
     """
 
     def __init__(self, block: int, why: str) -> None:
@@ -69,21 +68,12 @@ class Blocks(Protocol):
 
 @dataclass(slots=True)
 class Audited:
-    """Totals and final hashes of a successful audit.
+    """Totals and final hashes (32 bytes each) of a successful audit.
 
-    Attributes:
-        blocks: Number of blocks.
-        envelopes: Number of envelopes.
-        records: Number of records, including CONT records.
-        signatures: Number of envelope, proof-of-possession and voucher signatures.
-        first_ns: Timestamp of the first record.
-        last_ns: Timestamp of the last block.
-        tree_size: Number of envelopes in the log tree.
-        tree_root: The log tree's root hash (32 bytes).
-        state_digest: The hash of the final state (32 bytes).
-        compared: The tree sizes at which the log matched a signed root.
-        operators: The genesis operator keys that have not been revoked.
-        operator_quorum: The operator quorum at the end of the log.
+    `records` includes CONT records. `signatures` counts those of envelopes, proofs of possession
+    and vouchers. `first_ns` is the first record's time and `last_ns` the last block's. `compared`
+    has the tree sizes, in envelopes, at which the log matched a signed root. `operators` are the
+    unrevoked genesis keys, and `operator_quorum` is the final one.
     """
 
     blocks: int = 0
@@ -111,17 +101,12 @@ def audit(
     on_block: Callable[[int], None] = lambda _: None,
     on_applied: Callable[[bytes, Applied], None] = lambda _, __: None,
 ) -> Audited:
-    """Replays a log from the genesis, verifying every block and signature.
+    """Replays a log from a trusted genesis, verifying every block and signature.
 
-    Args:
-        genesis: The ledger's genesis, from a trusted source.
-        blocks: The log to audit.
-        signed: Log tree roots (32 bytes) that nodes have signed, keyed by tree size.
-        by_specification: Whether to cross-check every block with the executable specification.
-        threads: Number of threads that verify signatures.
-        random_bytes: Randomness for batch signature verification. Must be unpredictable.
-        on_block: Called with the number of each valid block.
-        on_applied: Called with each valid block and its results.
+    `signed` has the 32-byte log roots that nodes have signed, by tree size. `by_specification`
+    cross-checks every block with the executable specification. `random_bytes` is for batch
+    signature verification and must be unpredictable. For each valid block, `on_block` gets its
+    number, and `on_applied` the block and its results.
 
     Raises:
         AuditError: A check failed. The audit stops at the first failure.
@@ -221,7 +206,6 @@ class _Specification:
         self._postings.add(block, own.results, own.effects, own.effect_counts)
 
     def digest(self) -> bytes:
-        """Returns the state digest computed by the specification."""
         return digest(self._state)
 
 
@@ -235,7 +219,6 @@ class _Past:
         self._rows = rows
 
     def add(self, applied: Applied) -> None:
-        """Stores the results of the next block."""
         row = encode_applied(applied)
         self._rows.seek(self._row_ends[-1])
         self._rows.write(row)
@@ -282,8 +265,6 @@ class NodeBlocks:
 
 
 class Seekable(Protocol):
-    """A binary file that supports `seek` and `read`."""
-
     def seek(self, at: int, /) -> int:
         """Moves to the absolute byte offset `at`."""
 
@@ -300,7 +281,6 @@ class FileBlocks:
         self._starts = array("Q", [0])
 
     def __iter__(self) -> Iterator[bytes]:
-        """Yields the blocks in log order."""
         self._starts = array("Q", [0])
         while block := self._read(len(self._starts), self._starts[-1]):
             self._starts.append(self._starts[-1] + len(block))

@@ -127,7 +127,6 @@ class JoinFile:
         return found
 
     def require_time(self, now_ns: int) -> None:
-        """Raises JoiningError if the join file has expired."""
         if now_ns > self.until_ns:
             raise JoiningError("the invitation has expired: ask an operator for a new one")
 

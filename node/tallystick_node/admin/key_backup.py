@@ -48,7 +48,6 @@ KEPT_FILES: Final = (
 
 
 def keep_of(directory: Path) -> Path:
-    """Returns the key backup directory for the node directory `directory`."""
     directory = directory.resolve()
     return directory.parent / KEEP_DIRECTORY / directory.name
 
@@ -65,7 +64,6 @@ def keep(directory: Path) -> Path:
 
 
 def advice(copy: Path) -> str:
-    """Returns the message that advises an operator to store the key backup safely."""
     return (
         f"{copy} has a backup of the node's keys. Move it to another disk and keep it secret: you "
         "need it to recover the node if its disk is lost."

@@ -81,10 +81,7 @@ class PeerUnreachableError(Exception):
 def begin(directory: Path, copy: Path, raft_id: int) -> NodeIdentity:
     """Restores the node's keys from a backup and creates a pending new incarnation.
 
-    Args:
-        directory: The node's directory. It may exist, but must not contain a store.
-        copy: The key backup created by `keep`.
-        raft_id: The node's Raft id.
+    `directory` may exist. `copy` is the key backup created by `keep`.
 
     Raises:
         AlreadyInitialisedError: The directory contains a store.
@@ -112,14 +109,9 @@ async def find_nodes(
 ) -> Membership:
     """Returns the newest membership found by querying peers transitively.
 
-    The responses need not be trusted: a peer accepts a recovery only if it lists every node that
-    the peer knows.
-
-    Args:
-        membership: The membership from the key backup. At least one member must respond.
-        own: The Raft id of the recovering node.
-        ask: Sends a request to a member.
-        read: Parses a node table.
+    Starts from the key backup's `membership`, of which at least one member must respond. `own` is
+    the recovering node's Raft id. The responses need not be trusted: a peer accepts a recovery only
+    if it lists every node that the peer knows.
     """
     while True:
         others = membership.others(own)
@@ -146,13 +138,8 @@ async def draw_up(
 ) -> tuple[Recovery, int]:
     """Returns the recovery statement to sign and the number of signatures required.
 
-    Args:
-        identity: The identity of the recovering node.
-        others: The Raft ids of all peers, except those in `lost`.
-        ask: Sends a request to a peer.
-        now_ns: The current time.
-        former: An earlier draft, which is returned if it is still valid.
-        lost: The Raft ids of other nodes that have also lost their data.
+    `lost` are the Raft ids of other nodes that also lost their data, and `others` those of all
+    remaining peers. A `former` draft is returned if it is still valid.
 
     Raises:
         RecoveryRefusedError: A peer rejected the request or did not respond.

@@ -39,12 +39,9 @@ class NoAnswerError(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Repaired:
-    """The result of a log repair.
+    """The result of a log repair, after which all of the node's `entries` are intact.
 
-    Attributes:
-        raft_id: The Raft id of the repaired node.
-        entries: Number of entries in the log, all of them now intact.
-        put_back: Maps each repaired index to the Raft id of the peer that supplied the entry.
+    `put_back` maps each repaired index to the Raft id of the peer that supplied the entry.
     """
 
     raft_id: int
@@ -57,12 +54,8 @@ async def repair(
 ) -> Repaired:
     """Checks a stopped node's log and replaces corrupt entries with peers' copies.
 
-    The repair can safely be interrupted and run again.
-
-    Args:
-        config: The node's settings, which give the peers' addresses.
-        identity: The node's identity, used to authenticate to peers.
-        on_checked: Called periodically with (entries checked, total entries).
+    It can safely be interrupted and run again. `on_checked` is called periodically with (entries
+    checked, total entries).
 
     Raises:
         ConfigError: A node of the ledger is missing from the settings.

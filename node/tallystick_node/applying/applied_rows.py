@@ -41,14 +41,7 @@ def encode_applied(applied: Applied) -> bytes:
 
 
 class AppliedBlock:
-    """A block together with its stored results and effects.
-
-    Attributes:
-        content: The encoded block.
-        header: The block's header.
-        next_sequence: The sequence number of the first record after the block.
-        applied: The block's results and effects.
-    """
+    """An encoded block with its stored results and effects. `next_sequence` follows the block."""
 
     def __init__(self, content: bytes, row: bytes | None) -> None:
         """Decodes a block and its result row. An empty row means all records succeeded."""
@@ -72,7 +65,6 @@ class AppliedBlock:
         return self.applied.results_of(first_sequence - self.header.first_sequence, count)
 
     def timestamp_ns(self, sequence: int) -> int:
-        """Returns the log time of the record `sequence`."""
         return self.header.timestamp_ns + sequence - self.header.first_sequence
 
 

@@ -53,17 +53,10 @@ _PAYLOAD: Final = attrgetter("payload")
 def apply_entry(
     kernel: Kernel, store: Store, index: int, payload: bytes, *, threads: int = 1
 ) -> Applied | None:
-    """Applies one committed entry to the kernel and stores its results.
+    """Applies one committed entry to the kernel, and stores and returns its results.
 
-    Args:
-        kernel: The state machine.
-        store: Receives the derived rows and supplies the cited records.
-        index: The entry's log index.
-        payload: A block, or empty for Raft's internal entries.
-        threads: Number of threads that verify voucher signatures.
-
-    Returns:
-        The kernel's result, or None if the entry has no block.
+    Returns None for Raft's internal entries, whose `payload` is empty. `store` also supplies the
+    cited records, and `threads` verify voucher signatures.
 
     Raises:
         DamagedLogError: A record that the block cites cannot be read.

@@ -81,14 +81,10 @@ class History:
         chunk_records: int = HISTORY_CHUNK_RECORDS,
         machine: Environment = THIS_MACHINE,
     ) -> None:
-        """Opens the index, resetting it if the stored catalogue is unusable.
+        """Opens the index, resetting it if the stored catalogue is unusable or of another chunk
+        size.
 
-        Args:
-            kernel: The genesis state, or a state that the on-disk index covers (`covered_until`).
-            store: Stores the runs.
-            chunk_records: Records per chunk. A value that differs from the stored index's rebuilds
-                it.
-            machine: Provides the worker thread.
+        `kernel` must be the genesis state, or one that the on-disk index covers (`covered_until`).
 
         Raises:
             HistoryGapError: The kernel has applied records that the index lacks.

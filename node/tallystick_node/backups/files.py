@@ -65,12 +65,9 @@ class BackupError(NodeError):
 
 @dataclass(frozen=True, slots=True)
 class Part:
-    """The manifest entry for one log file of a backup.
+    """The manifest entry for one log file of a backup, which is named after `first_sequence`.
 
-    Attributes:
-        first_sequence: The sequence number of the file's first record, which names the file.
-        size_bytes: The committed length of the file.
-        sha256: The hex SHA-256 of the committed bytes.
+    The size and the hex SHA-256 cover the committed bytes.
     """
 
     first_sequence: int
@@ -83,7 +80,6 @@ class Part:
 
     @property
     def name(self) -> str:
-        """The file's path relative to the backup directory."""
         return f"{LOG_DIRECTORY}/{self.first_sequence:020}.log"
 
 
@@ -169,13 +165,7 @@ class Contents:
 
 
 class Backup:
-    """An existing backup directory.
-
-    Attributes:
-        directory: The backup's path.
-        genesis: The ledger's genesis.
-        contents: The manifest.
-    """
+    """An existing backup directory, with its manifest in `contents`."""
 
     def __init__(self, directory: Path) -> None:
         """Loads the genesis and the manifest, without reading any block.
@@ -230,8 +220,7 @@ class Backup:
     def signed(self, genesis: Genesis | None = None) -> Endorsement | None:
         """Verifies and returns the backup's signed checkpoint, or None if it has none.
 
-        Args:
-            genesis: The genesis from a trusted source. Defaults to the backup's own copy.
+        `genesis` is from a trusted source, and defaults to the backup's own copy.
 
         Raises:
             BackupError: The checkpoint is not validly signed, or is for a different log.
@@ -282,7 +271,6 @@ class Backup:
 
 
 def is_backup(directory: Path) -> bool:
-    """Returns whether `directory` contains a backup manifest."""
     return (directory / CONTENTS_FILE).is_file()
 
 
@@ -319,7 +307,6 @@ class JoinedFiles:
 
     @property
     def position(self) -> int:
-        """The current byte offset in the concatenated files."""
         return self._at
 
     def close(self) -> None:

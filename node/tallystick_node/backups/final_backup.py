@@ -34,12 +34,8 @@ from tallystick_node.storage import Store
 def add_all(backup: Backup, directories: Mapping[int, Path], *, threads: int) -> dict[int, LogEnd]:
     """Adds the most up-to-date log to the backup and returns each node's log end.
 
-    Also verifies that no node has committed anything else.
-
-    Args:
-        backup: The backup to extend.
-        directories: The directories of all nodes, keyed by Raft id. The nodes must be stopped.
-        threads: Number of threads that verify signatures.
+    Also verifies that no node has committed anything else. `directories` has all nodes, by Raft id,
+    and they must be stopped.
 
     Raises:
         BackupError: A node is missing, or its directory may be a stale copy.
@@ -78,11 +74,8 @@ def sign_for_all(
 ) -> Note:
     """Permanently retires all nodes and signs the restoration with each node's key.
 
-    Args:
-        text: The restoration statement, which asserts that the log ends with the backup.
-        backup: The ledger's backup.
-        directories: The directories of all nodes, keyed by Raft id.
-        ends: The log ends that `add_all` returned.
+    `text` asserts that the log ends with the backup. `directories` has all nodes, by Raft id, and
+    `ends` is from `add_all`.
 
     Raises:
         BackupError: A node's log has changed since `add_all`.
@@ -121,7 +114,6 @@ def _stores(directories: Mapping[int, Path]) -> Iterator[dict[int, Store]]:
 
 
 def _log_end(store: Store) -> LogEnd:
-    """Returns the term and index of the last log entry."""
     runs = store.recovered.runs
     return (runs[-1][1] if runs else 0, store.last_index)
 

@@ -25,11 +25,9 @@ _MEMBERS: Final = Kind.MEMBERS.to_bytes(2, "little")
 
 
 def leaf_hashes(content: bytes, row: bytes) -> Iterator[bytes]:
-    """Yields the Merkle leaf hash of each envelope in a block.
+    """Yields the Merkle leaf hash of each envelope in a block that `check_block` accepted.
 
-    Args:
-        content: A block that `check_block` has accepted.
-        row: The output of `encode_applied`. Empty if all records succeeded without effects.
+    `row` is the output of `encode_applied`, empty if all records succeeded without effects.
 
     Raises:
         ValueError: `row` belongs to a different block.

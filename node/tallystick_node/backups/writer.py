@@ -40,14 +40,9 @@ _SEED_BYTES: Final = 32
 
 @dataclass(slots=True)
 class _Tail:
-    """The backup's last log file, open for appending.
+    """The backup's last log file, open for appending and positioned at its end.
 
-    Attributes:
-        first_sequence: The sequence number of the file's first record.
-        file: The open file, positioned at its end.
-        hashed: The running hash of the file's valid bytes.
-        size_bytes: Number of valid bytes.
-        is_known: Whether the manifest already lists the file.
+    `hashed` and `size_bytes` cover its valid bytes. `is_known` means the manifest already lists it.
     """
 
     first_sequence: int
@@ -66,10 +61,7 @@ class Writer:
     def __init__(self, backup: Backup, *, threads: int = 1, part_bytes: int = PART_BYTES) -> None:
         """Locks the backup directory and discards data left by an interrupted write.
 
-        Args:
-            backup: The backup to extend.
-            threads: Number of threads that verify signatures.
-            part_bytes: The size at which a log file is full.
+        `threads` verify signatures. A log file is full at `part_bytes`.
 
         Raises:
             BackupError: Another process holds the lock, or the last log file is corrupt.
@@ -93,7 +85,6 @@ class Writer:
 
     @property
     def next_sequence(self) -> int:
-        """The sequence number at which the next block must start."""
         return self._new.next_sequence
 
     @property
@@ -103,12 +94,10 @@ class Writer:
 
     @property
     def next_timestamp_ns(self) -> int:
-        """The earliest log time that the next block may have."""
         return self._new.next_timestamp_ns
 
     @property
     def tree(self) -> Frontier:
-        """The Merkle tree frontier over all blocks added so far."""
         return self._new.tree
 
     @property
@@ -126,11 +115,7 @@ class Writer:
         return self._tail is not None and self._tail.size_bytes >= self._part_bytes
 
     def add(self, block: bytes, row: bytes) -> None:
-        """Validates a block and appends it. The block is not committed until `keep`.
-
-        Args:
-            block: The encoded block.
-            row: The block's results, as encoded by `encode_applied`.
+        """Validates a block and appends it with its `encode_applied` row, to commit in `keep`.
 
         Raises:
             BackupError: The block is out of order or has an invalid signature.

@@ -66,12 +66,7 @@ class Token(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Rule:
-    """The access rule for one RPC.
-
-    Attributes:
-        who: The allowed callers, as shown in docs/operations/security.md.
-        token: Whether the call requires a read token.
-    """
+    """The access rule for one RPC. `who` is shown in docs/operations/security.md."""
 
     who: str
     token: Token = Token.REQUIRED
@@ -139,14 +134,11 @@ _NOBODY: Final = PrincipalId(bytes(16))
 
 @dataclass(frozen=True, slots=True)
 class Reader:
-    """An authenticated caller: the principal and scope of its key."""
-
     principal: PrincipalId
     scope: int
 
     @property
     def is_auditor(self) -> bool:
-        """Whether the key has the AUDIT scope, which may read everything."""
         return self.scope == Scope.AUDIT
 
 
@@ -158,12 +150,9 @@ class Sight:
     reader: Reader
 
     def rows(self, table: Table, keys: bytes, *, in_part: bool = False) -> bytes:
-        """Returns the rows for `keys`, with missing or hidden rows zeroed.
+        """Returns the rows for the concatenated `keys`, with missing or hidden rows zeroed.
 
-        Args:
-            table: The table to read.
-            keys: The concatenated row keys.
-            in_part: Whether to include rows that the reader may see only some fields of.
+        `in_part` includes rows that the reader may see only some fields of.
 
         Raises:
             DeniedError: The key's scope does not allow reading this table.
@@ -176,12 +165,8 @@ class Sight:
     ) -> tuple[bytes, bytes]:
         """Returns a page of visible rows and the cursor for the next page.
 
-        Args:
-            table: The table to read.
-            of: The table number of the list's owner, a principal or a unit.
-            owner: The owner's id.
-            after: The key to start after, or empty for the first page.
-            limit: Maximum number of rows.
+        `owner` is the id of a principal or unit, and `of` its table number. `after` is the key to
+        start after, or empty for the first page.
 
         Raises:
             DeniedError: The key's scope does not allow this, or another principal owns the list.
@@ -243,7 +228,6 @@ def reader_of(key: PublicKey, row: bytes | None, now_ns: int) -> Reader:
 
 
 def require_account_reader(reader: Reader) -> None:
-    """Raises DeniedError unless the reader's scope allows reading accounts."""
     if reader.scope not in _OF_ACCOUNTS:
         raise DeniedError(
             f"a key of scope {_name(reader.scope)} cannot read accounts: use an OWNER, SPEND, "
@@ -252,7 +236,6 @@ def require_account_reader(reader: Reader) -> None:
 
 
 def require_principal_reader(reader: Reader, principal: bytes) -> None:
-    """Raises DeniedError unless the reader may read the data of `principal`."""
     require_account_reader(reader)
     if not may_read_limits(reader, principal):
         raise DeniedError(
@@ -276,7 +259,6 @@ def require_envelope_reader(reader: Reader, principal: bytes | None) -> None:
 
 
 def require_operator_or_auditor(reader: Reader) -> None:
-    """Raises DeniedError unless the key has the OPERATE or AUDIT scope."""
     if reader.scope not in (Scope.OPERATE, Scope.AUDIT):
         raise DeniedError(
             f"a key of scope {_name(reader.scope)} cannot make this call: use an OPERATE or AUDIT "
@@ -285,7 +267,6 @@ def require_operator_or_auditor(reader: Reader) -> None:
 
 
 def require_auditor(reader: Reader) -> None:
-    """Raises DeniedError unless the key has the AUDIT scope."""
     if not reader.is_auditor:
         raise DeniedError(
             f"a key of scope {_name(reader.scope)} cannot read the whole log: use an AUDIT key"

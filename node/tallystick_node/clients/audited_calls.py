@@ -60,13 +60,10 @@ class AuditedCalls:
     note: Callable[[AuditRead], None]
 
     def saw(self, key: PublicKey, method: str, request: Message, answer: Message | None) -> None:
-        """Logs a call, with the ids it touched. `answer` is None if the call failed.
+        """Logs a call, with the ids it touched.
 
-        Args:
-            key: The caller's AUDIT key.
-            method: The RPC's full name.
-            request: The request message.
-            answer: The first response message, not yet sent, or None if the call failed.
+        `method` is the RPC's full name. `answer` is the first response message, not yet sent, or
+        None if the call failed.
 
         Raises:
             AuditLogError: The call could not be logged, so the response must not be sent.
@@ -137,7 +134,6 @@ def _accounts_of(envelope: Envelope) -> Iterator[bytes]:
 
 
 def _ids_in(request: Message) -> Iterator[bytes]:
-    """Yields the ids in a request's fields, including nested messages."""
     for field, value in request.ListFields():
         if field.name in _LEFT_OUT:
             continue
@@ -148,7 +144,6 @@ def _ids_in(request: Message) -> Iterator[bytes]:
 
 
 def each_id(ids: bytes) -> Iterator[bytes]:
-    """Splits concatenated 16-byte ids."""
     return (ids[start : start + ID_BYTES] for start in range(0, len(ids), ID_BYTES))
 
 

@@ -112,12 +112,8 @@ class Caller:
 class Authenticator:
     """Verifies read tokens and wraps RPC handlers with authentication.
 
-    Attributes:
-        ledger_id: The id of this node's ledger.
-        kernel: The state, used to look up keys.
-        log_time_ns: Returns the applied log time.
-        clock_ns: Returns the node's wall-clock time.
-        witness: Logs calls made with AUDIT keys. None disables audit logging.
+    `log_time_ns` returns the applied log time, and `clock_ns` wall-clock time. `witness` logs calls
+    made with AUDIT keys; None disables that.
     """
 
     ledger_id: LedgerId
@@ -129,12 +125,7 @@ class Authenticator:
     def verify(self, token: bytes | str, method: str, request: bytes) -> PublicKey:
         """Verifies a read token for a request and returns the key that signed it.
 
-        Does not check whether the key is registered.
-
-        Args:
-            token: The token from the call's metadata.
-            method: The RPC's full name.
-            request: The raw request bytes.
+        Does not check whether the key is registered. `method` is the RPC's full name.
 
         Raises:
             UnauthenticatedError: The token is invalid for this call.

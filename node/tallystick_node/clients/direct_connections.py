@@ -58,8 +58,7 @@ _MS: Final = 1000
 class DirectConnections:
     """The server for clients' direct TLS connections. Use only on the event loop.
 
-    Attributes:
-        port: The listening port, or 0 while closed.
+    `port` is 0 while closed.
     """
 
     port = 0
@@ -176,7 +175,6 @@ class _Client:
         self._waiting.clear()
 
     def _take(self, message: bytes) -> None:
-        """Queues a received message for submission."""
         self._taken += 1
         self._waiting.append(message)
         self._go_on()

@@ -39,8 +39,6 @@ _INVALID: Final = grpc.StatusCode.INVALID_ARGUMENT
 
 @dataclass(frozen=True, kw_only=True)
 class HistoryService(ReadService):
-    """Implements the ListRecords and Watch RPCs."""
-
     history: HistoryReads
     _watches: Places = field(default_factory=Places, init=False)
 
@@ -50,7 +48,6 @@ class HistoryService(ReadService):
     async def list_records(
         self, request: pb.ListRecordsRequest, caller: Caller, context: RawContext
     ) -> pb.ListRecordsResponse:
-        """Returns one page of an account's records."""
         listing = await _listing(request, not request.oldest_first, context)
         limit = request.page_size or DEFAULT_PAGE_RECORDS
         if limit > MAX_PAGE_RECORDS:

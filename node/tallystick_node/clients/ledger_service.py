@@ -48,14 +48,8 @@ SubmitContext: TypeAlias = "aio.ServicerContext[bytes, wire.SubmitResponse]"
 class LedgerService(ReadService):
     """Implements the RPCs for submitting and looking up envelopes and node status.
 
-    Attributes:
-        pipeline: The write path for submitted envelopes.
-        links: The direct TLS server, which SubmitStream advertises to the SDK.
-        status: Returns the GetStatus response without the state digest.
-        max_lifetime_ns: The maximum lifetime of an envelope.
-        digests: Computes the status with the state digest.
-        lookups: The thread pool for envelope lookups.
-        nodes: Returns the node table, with all addresses.
+    SubmitStream advertises `links` to the SDK. `status` omits the state digest, and `digests`
+    includes it. `nodes` returns the node table, with all addresses.
     """
 
     pipeline: Pipeline
@@ -72,7 +66,6 @@ class LedgerService(ReadService):
     # -- writes ----------------------------------------------------------------------------------
 
     async def submit(self, message: bytes, context: SubmitContext) -> wire.SubmitResponse:
-        """Submits one envelope and returns its outcome."""
         return await self.pipeline.submit(message, context.peer())
 
     async def submit_stream(self, messages: AsyncIterator[bytes], context: SubmitContext) -> None:
@@ -211,7 +204,6 @@ class LedgerService(ReadService):
     async def get_status(
         self, request: pb.GetStatusRequest, caller: Caller, context: RawContext
     ) -> pb.GetStatusResponse:
-        """Returns the node's status, with the state digest if requested."""
         if request.with_state_digest:
             caller.prove()
         if request.linearizable:

@@ -25,8 +25,6 @@ _log = structlog.get_logger(__name__)
 
 @dataclass(frozen=True, kw_only=True)
 class LogService(ReadService):
-    """Implements the GetBlocks RPC."""
-
     store: Store
     lookups: SharedThreads
 

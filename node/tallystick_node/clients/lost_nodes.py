@@ -27,13 +27,7 @@ _APPROVAL_BYTES: Final = KEY_BYTES + SIGNATURE_BYTES
 
 @dataclass
 class LostNodes:
-    """The nodes that operators have declared lost, for each rules version.
-
-    Attributes:
-        ledger_id: The ledger's id.
-        membership: The current membership.
-        raft_id: This node's Raft id.
-    """
+    """The nodes that operators have declared lost, for each rules version."""
 
     ledger_id: LedgerId
     membership: Membership
@@ -53,14 +47,8 @@ class LostNodes:
     ) -> str:
         """Declares nodes lost if a quorum of operators approves. Safe on any thread.
 
-        Args:
-            kernel: The state, used to look up operators.
-            version: The rules version to upgrade to.
-            raft_ids: The lost nodes.
-            approvals: Each operator's public key and signature (96 bytes).
-
-        Returns:
-            The reason for rejecting the declaration, or "" if it was accepted.
+        `version` is the rules version to upgrade to. Each approval is an operator's public key and
+        signature (96 bytes). Returns the reason for rejection, or "" if accepted.
         """
         lost = frozenset(raft_ids)
         if not lost or not lost <= self.membership.others(self.raft_id).keys():

@@ -35,8 +35,6 @@ _INVALID: Final = grpc.StatusCode.INVALID_ARGUMENT
 
 @dataclass(frozen=True, kw_only=True)
 class MarketService(ReadService):
-    """Implements the ListCards, ListPrices, GetNames and ListNames RPCs."""
-
     store: Store
 
     def methods(self) -> dict[str, Work]:
@@ -50,7 +48,6 @@ class MarketService(ReadService):
     async def list_cards(
         self, request: pb.ListCardsRequest, caller: Caller, context: RawContext
     ) -> pb.ListCardsResponse:
-        """Returns a page of rate cards, optionally filtered by owner and model."""
         for each in (request.owner, request.model, request.page_token):
             await _check_optional_id(each, context)
         limit = await _page_size(request.page_size, context)
@@ -95,7 +92,6 @@ class MarketService(ReadService):
     async def get_names(
         self, request: pb.GetNamesRequest, caller: Caller, context: RawContext
     ) -> pb.GetNamesResponse:
-        """Returns the registered names with the given ids."""
         await check_ids(request.ids, MAX_READ_NAMES, context)
         await wait_for_state(self.reads, request.options, context)
         party = caller.reader().principal

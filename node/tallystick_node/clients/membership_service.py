@@ -15,8 +15,6 @@ from tallystick_proto.v1 import ledger_pb2 as pb
 
 @dataclass(frozen=True, kw_only=True)
 class MembershipService(ReadService):
-    """Implements the GetMembers RPC."""
-
     steps: MembershipProofs
 
     def methods(self) -> dict[str, Work]:

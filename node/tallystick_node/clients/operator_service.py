@@ -37,8 +37,6 @@ _NOBODY: Final = bytes(ID_BYTES)
 
 @dataclass(frozen=True, kw_only=True)
 class OperatorService(ReadService):
-    """Implements the ListReads, ListOperatorActs, GetOrders and NameLost RPCs."""
-
     trail: AuditLog
     store: Store
     lookups: SharedThreads
@@ -56,7 +54,6 @@ class OperatorService(ReadService):
     async def list_reads(
         self, request: pb.ListReadsRequest, caller: Caller, context: RawContext
     ) -> pb.ListReadsResponse:
-        """Returns a page of this node's audit log."""
         if len(request.about) not in (0, ID_BYTES) or len(request.key) not in (0, KEY_BYTES):
             await abort(
                 context,
@@ -101,7 +98,6 @@ class OperatorService(ReadService):
     async def list_operator_acts(
         self, request: pb.ListOperatorActsRequest, caller: Caller, context: RawContext
     ) -> pb.ListOperatorActsResponse:
-        """Returns a page of the envelopes that operators have signed."""
         if request.page_size > MAX_PAGE_ACTS:
             await abort(
                 context,

@@ -32,8 +32,6 @@ _Proof = TypeVar("_Proof")
 
 @dataclass(frozen=True, kw_only=True)
 class ProofService(ReadService):
-    """Implements the GetCheckpoint and GetReceipt RPCs."""
-
     history: HistoryReads
     proofs: Proofs
     steps: MembershipProofs

@@ -30,13 +30,7 @@ _RPCS: Final = pb.DESCRIPTOR.services_by_name["Ledger"].methods_by_name
 
 @dataclass(frozen=True)
 class ReadService:
-    """Base class for a group of authenticated read RPCs.
-
-    Attributes:
-        reads: Waits for the state to be fresh enough, and looks up envelopes.
-        authenticator: Authenticates callers.
-        kernel: The state machine.
-    """
+    """Base class for a group of authenticated read RPCs."""
 
     reads: Reads
     authenticator: Authenticator
@@ -56,7 +50,6 @@ class ReadService:
         return found
 
     def handler(self) -> grpc.GenericRpcHandler:
-        """Returns the generic handler to register with the gRPC server."""
         return grpc.method_handlers_generic_handler(wire.SERVICE, self.handlers())
 
     async def read(
@@ -112,7 +105,6 @@ async def check_ids(ids: bytes, limit: int, context: RawContext) -> None:
 
 
 def envelope_message(found: FoundEnvelope, next_sequence: int) -> pb.GetEnvelopeResponse:
-    """Builds the GetEnvelope response for an envelope that was found."""
     return pb.GetEnvelopeResponse(
         presence=pb.GetEnvelopeResponse.FOUND,
         envelope=found.envelope,

@@ -28,7 +28,6 @@ _NAMES: Final = (wire.SERVICE, _HEALTH, reflection.SERVICE_NAME)
 
 
 def offer_reflection(server: aio.Server) -> None:
-    """Registers the reflection service on `server`."""
     servicer = reflection.aio.ReflectionServicer(_NAMES)
 
     async def info(requests: object, context: RawContext) -> AsyncIterator[bytes]:

@@ -60,8 +60,6 @@ OfPrincipal: TypeAlias = (
 
 
 class RowService(ReadService):
-    """Implements the RPCs that read state rows."""
-
     async def get_rows(
         self, request: pb.GetRowsRequest, caller: Caller, context: RawContext
     ) -> pb.GetRowsResponse:
@@ -195,7 +193,6 @@ class RowService(ReadService):
         caller: Caller,
         context: RawContext,
     ) -> Message:
-        """Handles an RPC that returns rows of `table` by id."""
         await check_ids(request.ids, MAX_READ_IDS, context)
         count = len(request.ids) // ID_BYTES
         rows, before = await self.read(
@@ -211,7 +208,6 @@ class RowService(ReadService):
         caller: Caller,
         context: RawContext,
     ) -> Message:
-        """Handles an RPC that returns a page of one principal's rows of `table`."""
         most = MAX_READ_GRANTS if table is Table.GRANT else MAX_READ_ROWS
         after = request.after
         if isinstance(after, int):

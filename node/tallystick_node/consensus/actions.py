@@ -14,8 +14,6 @@ from tallystick_node.storage.rows import HardState, LogEntry
 
 
 class Role(StrEnum):
-    """A node's Raft role."""
-
     LEADER = "leader"
     FOLLOWER = "follower"
     CANDIDATE = "candidate"
@@ -35,8 +33,6 @@ OnCommitted = Callable[[Sequence[CommittedEntry]], None]
 
 
 class OnLeading(Protocol):
-    """A callback for leadership changes."""
-
     def __call__(self, *, leading: bool) -> None:
         """Reports whether this node is a leader on which `Replica.propose` works."""
 
@@ -86,10 +82,7 @@ class Fetch:
 class BlockJob:
     """A block to validate from its bytes alone, without the state.
 
-    Attributes:
-        index: The log index that the block would have.
-        block: The encoded block.
-        before: The chain tip that the block must extend.
+    It would have log index `index`, and must extend `before`.
     """
 
     index: int
@@ -107,13 +100,7 @@ class Check:
 
 @dataclass(frozen=True, slots=True)
 class BadBlock:
-    """The first block of a `Check` that failed validation.
-
-    Attributes:
-        job: The block and its position.
-        code: A result code below 64.
-        detail: A human-readable reason.
-    """
+    """The first block of a `Check` that failed validation, with a result code below 64."""
 
     job: BlockJob
     code: int
@@ -130,8 +117,6 @@ class ReadReady:
 
 @dataclass(frozen=True, slots=True)
 class Changed:
-    """Notification that the role, term or leader has changed."""
-
     role: Role
     term: int
     leader_id: int
@@ -145,8 +130,6 @@ class MayPropose:
 
 
 class AlarmKind(StrEnum):
-    """The conditions that raise an alarm for operators."""
-
     BAD_BLOCK = "bad_block"
     BLOCK_FROM_THE_FUTURE = "block_from_the_future"
     STALLED_LEADER = "stalled_leader"
@@ -162,12 +145,7 @@ class AlarmKind(StrEnum):
 class Alarm:
     """Action: report a condition that needs an operator's attention.
 
-    Attributes:
-        kind: The type of condition.
-        peer: The Raft id of the node concerned.
-        term: That node's term.
-        detail: A human-readable description.
-        evidence: The invalid block, if any, which is saved to a file.
+    `peer` and `term` are those of the node concerned. Any `evidence` is saved to a file.
     """
 
     kind: AlarmKind

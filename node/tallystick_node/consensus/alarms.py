@@ -37,7 +37,6 @@ class Alarms:
         self._logged_s: dict[tuple[str, int], float] = {}
 
     def alarm(self, alarm: Alarm) -> None:
-        """Counts and logs an alarm, and saves its evidence, if any."""
         self._metrics.alarms.labels(alarm.kind.value).inc()
         self._say(alarm.kind.value, alarm.peer, alarm.detail)
         bad, now_ns = alarm.evidence, self._clock_ns()

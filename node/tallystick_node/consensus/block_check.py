@@ -43,14 +43,9 @@ class BlockChecker:
         on_checked: OnChecked,
         machine: Environment,
     ) -> None:
-        """Creates the checker and its worker.
+        """Creates the checker and its worker, which uses up to `threads` per signature batch.
 
-        Args:
-            identity: Identifies the ledger.
-            threads: Maximum threads per batch signature verification.
-            metrics: Records the latency of the `block_check` phase.
-            on_checked: Called on the event loop with each ticket and its first bad block, if any.
-            machine: Provides the worker and randomness.
+        `on_checked` is called on the event loop with each ticket and its first bad block, if any.
         """
         self._ledger_id = identity.ledger_id
         self._genesis = identity.genesis

@@ -26,10 +26,7 @@ BLOCK_HEADER_BYTES: Final = 64
 class ChainTip:
     """The constraints on the next block: sequence number, time and rules version.
 
-    Attributes:
-        next_sequence: The required sequence number of the next block's first record.
-        min_next_timestamp_ns: The earliest timestamp that the next block may have.
-        rules_version: The previous block's rules version. The next block may upgrade it.
+    `rules_version` is the previous block's. The next block may upgrade it.
     """
 
     next_sequence: int
@@ -38,8 +35,6 @@ class ChainTip:
 
 
 class BlockPlace(NamedTuple):
-    """A block's position in the ledger, as given by its header."""
-
     first_sequence: int
     timestamp_ns: int
     record_count: int
@@ -47,7 +42,6 @@ class BlockPlace(NamedTuple):
 
     @property
     def tip(self) -> ChainTip:
-        """The chain tip after this block."""
         return ChainTip(
             self.first_sequence + self.record_count,
             self.timestamp_ns + self.record_count,
@@ -108,7 +102,6 @@ class Chain:
         self.next_change = 0
 
     def link(self, index: int) -> Link | None:
-        """Returns the data tracked for `index`, or None if it is out of range."""
         return self._links.get(index)
 
     def extend(self, entries: Iterable[tuple[int, int, bytes]]) -> int:

@@ -85,12 +85,7 @@ class Append:
 
 @dataclass(frozen=True, slots=True)
 class FutureBlock:
-    """A block dated too far ahead of the local clock. Its append was dropped.
-
-    Attributes:
-        term, index: The term and index of the block's entry.
-        ahead_ns: How far the block was ahead of this node's clock.
-    """
+    """A block dated `ahead_ns` ahead of the local clock, too far. Its append was dropped."""
 
     term: int
     index: int
@@ -117,15 +112,12 @@ class Inbox:
     # -- queue state ------------------------------------------------------------------------------
 
     def size_bytes(self, peer: int) -> int:
-        """Returns the total size of the messages queued from `peer`."""
         return self._queues[peer].size_bytes
 
     def is_waiting(self, peer: int) -> bool:
-        """Returns whether any message from `peer` is queued."""
         return bool(self._queues[peer].appends)
 
     def is_distrusted(self, peer: int, term: int) -> bool:
-        """Returns whether `peer` is distrusted as the leader of `term`."""
         return term == self._queues[peer].distrusted_term
 
     def distrust(self, peer: int, term: int) -> None:
@@ -145,14 +137,8 @@ class Inbox:
         """Fast path: validates a single-block append inline and returns its frame.
 
         Step a returned frame immediately. None means that the general path applies; nothing is
-        kept.
-
-        Args:
-            leader: The current leader, which sent the frame.
-            term: This node's term.
-            data: The unvalidated frame.
-            latest_ns: The latest block timestamp that the fast path accepts.
-            passes: Validates a block.
+        kept. `data` is the current leader's unvalidated frame, `term` is this node's, and
+        `latest_ns` is the latest block timestamp to accept.
         """
         queue, chain = self._queues[leader], self._chain
         if queue.appends or queue.distrusted_term == term:
@@ -182,7 +168,6 @@ class Inbox:
         return found
 
     def checked(self, ticket: int) -> None:
-        """Marks the message with this ticket as successfully validated."""
         known = self._tickets.pop(ticket, None)
         if known is not None:
             append = known[1]

@@ -135,21 +135,11 @@ class LeaderEligibility:
     ) -> None:
         """Creates the monitor, and installs a stale replica guard if one is needed.
 
-        Args:
-            raft_id: This node's Raft id.
-            candidate: This node's consensus layer.
-            clocks: The peers' latest probe responses.
-            clock_ns: The wall clock.
-            monotonic_s: A monotonic clock.
-            sync_ns: Returns the typical duration of a log fsync.
-            act: Runs a call on `candidate` and then the resulting actions.
-            alarm: Reports an alarm to operators.
-            lead_with_any_clock: Whether to skip the clock checks.
-            directory: The node's directory, or None to assume that it was never copied.
-            peers: The Raft ids of the other nodes.
-            lost: The peers whose data is permanently lost.
-            proved_until: Caps a log index at the point up to which the membership can be proved.
-            companions: The peers that accepted this node's recovery, if there was one.
+        `sync_ns` returns the typical duration of a log fsync. `act` runs a call on `candidate` and
+        then the resulting actions. `lead_with_any_clock` skips the clock checks. A `directory` of
+        None is assumed never to have been copied. `proved_until` caps a log index at the point up
+        to which the membership can be proved. `lost` peers have permanently lost their data, and
+        `companions` accepted this node's recovery, if there was one.
         """
         self._raft_id = raft_id
         self._candidate = candidate
@@ -183,7 +173,6 @@ class LeaderEligibility:
     # -- queries -----------------------------------------------------------------------------------
 
     def vitals(self) -> HealthProbe:
-        """Returns this node's response to a health probe."""
         log_time_ns = self._candidate.tip.min_next_timestamp_ns
         return HealthProbe(
             self._clock_ns(),
@@ -253,7 +242,6 @@ class LeaderEligibility:
         return bool(self._unknown_to)
 
     def answers(self, peer: int) -> bool:
-        """Returns whether `peer` has recently responded to a health probe."""
         return self.now().monotonic_ns - self._clocks.heard_ns(peer) <= VITALS_VALID_NS
 
     def keeps_up(self, peer: int) -> bool:
@@ -296,7 +284,6 @@ class LeaderEligibility:
         return True
 
     def change_members(self, membership: Membership) -> None:
-        """Updates the peers and voters to monitor after a membership change."""
         self._peers = membership.others(self._raft_id)
         self._other_voters = membership.voters - {self._raft_id}
         self._clocks.change_voters(membership.voters, membership.majority)
@@ -435,7 +422,6 @@ class LeaderEligibility:
         self._candidate.hand_over(avoid)
 
     def now(self) -> Moment:
-        """Returns the current wall-clock and monotonic times."""
         return Moment(self._clock_ns(), int(self._monotonic_s() * _NS_PER_S))
 
     def _complain(self, kind: AlarmKind, detail: str, about: int = 0) -> bool:

@@ -52,14 +52,12 @@ class RemovalNotice:
     """Tracks whether a majority of voters has durably committed this node's removal."""
 
     def __init__(self, removed_index: int, voters: Collection[int], majority: int) -> None:
-        """Waits for a `majority` of the new `voters` to commit `removed_index`."""
         self._removed_index = removed_index
         self._voters = voters
         self._majority = majority
         self._knowing: set[int] = set()
 
     def heard(self, peer: int, durable_commit_index: int) -> None:
-        """Records the durable commit index from a peer's `HealthProbe`."""
         if peer in self._voters and durable_commit_index >= self._removed_index:
             self._knowing.add(peer)
 

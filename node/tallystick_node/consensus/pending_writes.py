@@ -22,11 +22,7 @@ Messages = list[tuple[int, bool, bytes]]
 class Write:
     """A Raft `Ready` that is not yet known to be durable.
 
-    Attributes:
-        number: The `Ready`'s number.
-        needs_write: Whether it has anything to write.
-        commit_index: The commit index that its write, if any, makes durable.
-        messages: The messages to send once it is durable.
+    Its write, if any, makes `commit_index` durable. `messages` are sent once it is durable.
     """
 
     number: int

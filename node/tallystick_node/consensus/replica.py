@@ -124,19 +124,10 @@ class Replica:
     ) -> None:
         """Restores the Raft state from disk. Requires a running event loop.
 
-        Args:
-            config: The node's settings.
-            identity: The node's keys and ids.
-            membership: The members and their addresses as of `applied_index`.
-            store: An open store. The replica must be the only writer of its log.
-            applied_index: The kernel's applied index, which must equal `store.commit_index`.
-            applied_tip: The chain tip at `applied_index`.
-            metrics: The node's metrics.
-            sign_checkpoint: Returns a signed checkpoint for a tree size, when a peer requests one.
-            machine: Provides clocks, randomness and worker threads.
-            connections: The transport to peers.
-            operators: The ledger's operators, whose signatures authorize a node recovery.
-            end_process: Called when this node must not continue.
+        The replica must be the only writer of the open `store`'s log. `applied_index` is the
+        kernel's and must equal `store.commit_index`; `membership` and `applied_tip` are as of that
+        index. `sign_checkpoint` answers a peer's request for a tree size. `operators` authorize
+        node recoveries. `end_process` is called when this node must not continue.
 
         Raises:
             StartRefusedError: The state and the log are inconsistent.
@@ -378,7 +369,6 @@ class Replica:
         self._input(self._consensus.change_members, membership.voters, membership.learners)
 
     def applied(self, index: int) -> None:
-        """Reports that the entries up to `index` have been applied."""
         self._input(self._consensus.applied, index)
 
     @property
@@ -398,7 +388,6 @@ class Replica:
 
     @property
     def uncommitted_bytes(self) -> int:
-        """The total payload size of the uncommitted entries."""
         return self._consensus.uncommitted_bytes
 
     @property
@@ -428,7 +417,6 @@ class Replica:
         return self._checker.signatures_verified
 
     def status(self) -> ReplicaStatus:
-        """Returns the Raft status, including each peer's replication progress."""
         return status_of(self._consensus, self._peers, self.links.is_connected)
 
     # -- inputs ------------------------------------------------------------------------------------

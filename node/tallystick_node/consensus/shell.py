@@ -103,15 +103,10 @@ class Consensus:
         tail: Sequence[LogEntry],
         patience: Timeouts,
     ) -> None:
-        """Wraps a Raft core that was restored from disk.
+        """Wraps a new, unused Raft core that was restored from the same log.
 
-        Args:
-            core: A new, unused core, created from the same log.
-            raft_id: This node's Raft id.
-            applied_index: The kernel's applied index.
-            applied_tip: The chain tip at `applied_index`.
-            tail: All log entries after `applied_index`.
-            patience: The timeouts and the clock skew limit.
+        `applied_tip` is the chain tip at the kernel's `applied_index`, and `tail` all entries after
+        it.
         """
         self._core = core
         self._raft_id = raft_id
@@ -158,12 +153,10 @@ class Consensus:
 
     @property
     def applied_end(self) -> LogEnd:
-        """The term and index of the last applied entry."""
         return self._core.term_at(self._applied_index), self._applied_index
 
     @property
     def log_end(self) -> LogEnd:
-        """The term and index of the last log entry."""
         link = self._chain.link(self._chain.last)
         return (link.term if link else 0, self._chain.last)
 
@@ -192,7 +185,6 @@ class Consensus:
 
     @property
     def uncommitted_bytes(self) -> int:
-        """The total payload size of the uncommitted entries."""
         return self._uncommitted_bytes
 
     @property
@@ -204,7 +196,6 @@ class Consensus:
         return self._inbox.size_bytes(peer)
 
     def status(self) -> RaftStatus:
-        """Returns the Raft core's status."""
         return self._core.status()
 
     def take_actions(self) -> list[Action]:
@@ -215,7 +206,6 @@ class Consensus:
     # -- inputs -----------------------------------------------------------------------------------
 
     def tick(self) -> None:
-        """Advances Raft's logical clock by one tick."""
         self._tick_count += 1
         speaks = self._tick_count >= self._silent_until_tick
         self._core.allow_campaigns(speaks and self._candidature.is_allowed())
@@ -401,7 +391,6 @@ class Consensus:
         return successor
 
     def set_stale_guard(self, doubt: StaleReplicaGuard | None) -> None:
-        """Installs the stale replica guard, or removes it if None."""
         self._doubt = doubt
 
     def acknowledged_by(self, peer: int) -> int:

@@ -117,12 +117,9 @@ def votes_again(directory: Path) -> bool:
 async def refresh_marker_forever(
     directory: Path, sync_count: Callable[[], int], is_original: Callable[[], bool]
 ) -> None:
-    """Rewrites the ORIGINAL marker periodically while the log is changing.
+    """Rewrites the ORIGINAL marker periodically, whenever the log's `sync_count` has changed.
 
-    Args:
-        directory: The node's directory.
-        sync_count: Returns the number of log syncs. The marker is rewritten when it changes.
-        is_original: Returns whether the node is known not to be stale.
+    `is_original` returns whether the node is known not to be stale.
     """
     noted = 0
     while True:
@@ -190,7 +187,6 @@ class StaleReplicaGuard:
     """Restricts a possibly stale replica until it has caught up with all its peers."""
 
     def __init__(self, others: Collection[int]) -> None:
-        """Waits for a report from each of the peers in `others`."""
         self._others = frozenset(others)
         self._heard: set[int] = set()
         self._term = 0
@@ -202,7 +198,6 @@ class StaleReplicaGuard:
         return tuple(sorted(self._others - self._heard))
 
     def change_others(self, others: Collection[int]) -> None:
-        """Replaces the set of peers that must report, after a membership change."""
         self._others = frozenset(others)
 
     def heard(self, peer: int, term: int, log_end: LogEnd) -> None:

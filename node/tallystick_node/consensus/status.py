@@ -31,8 +31,6 @@ class PeerProgress:
 
 @dataclass(frozen=True, slots=True)
 class ReplicaStatus:
-    """A point-in-time view of a replica's Raft state."""
-
     raft_id: int
     role: Role
     term: int
@@ -46,7 +44,6 @@ class ReplicaStatus:
 def status_of(
     consensus: Consensus, peers: Iterable[int], is_connected: Callable[[int], bool]
 ) -> ReplicaStatus:
-    """Builds the status of a replica and its peers."""
     status = consensus.status()
     progress = {peer.id: peer for peer in status.peers}
     return ReplicaStatus(

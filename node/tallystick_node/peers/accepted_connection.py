@@ -38,11 +38,7 @@ class AcceptedConnection:
     ) -> None:
         """Creates the handler for a connection that is about to open.
 
-        Args:
-            open_lanes: Admits peers and tracks their streams.
-            inlet: Receives the Raft frames.
-            vitals: Returns this node's response to a health probe.
-            signed: Returns a signed checkpoint for a tree size.
+        `vitals` answers a health probe, and `signed` returns a signed checkpoint for a tree size.
         """
         self.link = DirectConnection(self._take)
         self.admitted = asyncio.Event()

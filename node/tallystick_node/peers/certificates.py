@@ -121,7 +121,6 @@ class LinkCertificates:
         return self._newest()[0]
 
     def dialling(self) -> ssl.SSLContext:
-        """Returns the context for connecting to peers."""
         return self._newest()[1]
 
     def serving(self) -> ssl.SSLContext:
@@ -206,7 +205,6 @@ def is_good_certificate(certificate_pem: bytes, key: bytes, ca_pem: bytes) -> bo
 
 
 def is_issued_by(certificate: x509.Certificate, authority: x509.Certificate) -> bool:
-    """Returns whether `authority` directly issued `certificate`."""
     try:
         certificate.verify_directly_issued_by(authority)
     except (InvalidSignature, TypeError, ValueError):

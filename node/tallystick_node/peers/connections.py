@@ -45,17 +45,9 @@ class Connections(Transport):
     ) -> None:
         """Creates the server and the outbound streams without opening them.
 
-        Args:
-            config: The node's settings, including the peer port.
-            identity: This node's identity.
-            membership: The members and their addresses.
-            store: Stores the peers' incarnations, and supplies entries for their log repairs.
-            witness: Reports which peers are alive.
-            operators: The ledger's operators.
-            inlet: Receives the inbound frames.
-            events: The callbacks for connection failures and rejections.
-            vitals: Returns this node's response to a health probe.
-            sign_checkpoint: Returns a signed checkpoint for a tree size, when a peer requests one.
+        `store` keeps the peers' incarnations and supplies entries for their log repairs. `witness`
+        reports which peers are alive. `vitals` answers a health probe, and `sign_checkpoint` a
+        peer's request for a tree size.
         """
         self._address = config.listen_peer
         self._config, self._identity, self._vitals = config, identity, vitals
@@ -196,7 +188,6 @@ class Connections(Transport):
         self._connect()
 
     async def close(self) -> None:
-        """Closes the peer port and all connections."""
         self._is_closed = True
         self.stop_dialling()
         await self._server.stop()

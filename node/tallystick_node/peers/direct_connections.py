@@ -72,7 +72,6 @@ class DirectConnection(asyncio.Protocol):
 
     @property
     def waiting_bytes(self) -> int:
-        """The number of bytes in the send buffer."""
         return self._transport.get_write_buffer_size() if self._transport else 0
 
     @property
@@ -96,7 +95,6 @@ class DirectConnection(asyncio.Protocol):
             self._transport.pause_reading()
 
     def resume(self) -> None:
-        """Resumes reading."""
         if self._transport is not None:
             self._transport.resume_reading()
 
@@ -125,11 +123,7 @@ class DirectConnection(asyncio.Protocol):
 
 
 class OutboundConnection:
-    """The client side of a direct TLS connection to a peer.
-
-    Attributes:
-        send: Sends a frame.
-    """
+    """The client side of a direct TLS connection to a peer."""
 
     def __init__(self) -> None:
         self._link = DirectConnection(self._take)
@@ -174,7 +168,6 @@ class OutboundConnection:
 
     @property
     def waiting_bytes(self) -> int:
-        """The number of bytes in the send buffer."""
         return self._link.waiting_bytes
 
     async def ask_vitals(self) -> bytes | None:
@@ -237,13 +230,9 @@ class OutboundConnection:
 async def dial(
     certificates: LinkCertificates, peer: int, address: str, proof: bytes
 ) -> OutboundConnection:
-    """Opens a direct TLS connection to a peer.
+    """Opens a direct TLS connection to the peer port of the node with Raft id `peer`.
 
-    Args:
-        certificates: This node's TLS contexts.
-        peer: The Raft id of the expected node.
-        address: The host:port of its peer port.
-        proof: Identifies this node before the TLS handshake (handshake.py).
+    `proof` identifies this node before the TLS handshake (handshake.py).
 
     Raises:
         DirectConnectionRejectedError: The server did not accept a direct connection.

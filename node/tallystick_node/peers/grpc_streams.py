@@ -71,7 +71,6 @@ class GrpcStream:
         return hello
 
     def send(self, frame: bytes) -> None:
-        """Queues a frame for sending."""
         self._queue.append(frame)
         self.waiting_bytes += len(frame)
         self._wake.set()
@@ -115,7 +114,6 @@ class GrpcStream:
                 raise
 
     async def close(self) -> None:
-        """Cancels the call and closes its channel."""
         self._call.cancel()
         await self._channel.close()
 

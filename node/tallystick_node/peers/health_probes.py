@@ -102,7 +102,6 @@ class Clocks:
     """Compares this node's clock and disk with its peers' latest probe responses."""
 
     def __init__(self, majority: int, max_clock_ahead_ns: int) -> None:
-        """Uses a quorum of `majority` nodes and the clock skew limit for blocks."""
         self._majority = majority
         self._voters: Collection[int] | None = None
         self._max_ahead_ns = max_clock_ahead_ns
@@ -110,7 +109,6 @@ class Clocks:
         self._first_heard_ns = 0  # the first response from any peer
 
     def change_voters(self, voters: Collection[int], majority: int) -> None:
-        """Sets the voters whose responses count, and the size of their majority."""
         self._voters, self._majority = voters, majority
 
     def heard(self, peer: int, vitals: HealthProbe, asked_ns: int, answered_ns: int) -> None:
@@ -198,10 +196,7 @@ class Clocks:
     def would_take_id(self, id_time_ns: int, now: Moment, tolerance_ns: int) -> bool:
         """Returns whether an id is in the future only according to this node's clock.
 
-        Args:
-            id_time_ns: The id's creation time, by the client's clock.
-            now: This node's clocks.
-            tolerance_ns: How far in the future an id may be.
+        `id_time_ns` is by the client's clock, and may be up to `tolerance_ns` ahead.
         """
         clocks = [each.clock_ns(now.monotonic_ns) - each.doubt_ns for each in self._fresh(now)]
         # Anyone can create such an id, so require that this clock is clearly behind.

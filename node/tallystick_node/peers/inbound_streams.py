@@ -139,7 +139,6 @@ class InboundStreams:
         return found is not None and found.end == end
 
     def end(self, peer: int) -> None:
-        """Closes all streams from `peer`."""
         for lane in [each for each in self._lanes if each[0] == peer]:
             self._lanes.pop(lane).end()
 

@@ -59,11 +59,8 @@ class PeerPort:
     ) -> None:
         """Creates the port without opening it.
 
-        Args:
-            certificates: The TLS contexts for direct connections.
-            proofs: Verifies that a connection comes from a peer.
-            grpc_port: The gRPC server's port on the loopback interface.
-            make_link: Creates the server side of a direct connection.
+        `grpc_port` is on the loopback interface. `make_link` creates a direct connection's server
+        side.
         """
         self._certificates = certificates
         self._proofs = proofs
@@ -129,7 +126,6 @@ class PeerPort:
         self._hear(connection, self._silent.pop(connection))
 
     def _close_if_silent(self, connection: socket.socket) -> None:
-        """Closes a connection that still has not sent anything."""
         if connection in self._silent:
             del self._silent[connection]
             asyncio.get_running_loop().remove_reader(connection)
@@ -144,7 +140,6 @@ class PeerPort:
         return True
 
     def _within_grpc_rate_limit(self, host: str) -> bool:
-        """Returns whether `host` is within its rate limit for gRPC connections."""
         name = f"ipv6:[{host}]:0" if ":" in host else f"ipv4:{host}:0"
         if not self._visitors.take(name, 1):
             return False

@@ -69,16 +69,8 @@ class PeerServer:
     ) -> None:
         """Creates the server without opening its port.
 
-        Args:
-            identity: This node's certificate and CAs.
-            certificates: The TLS contexts for direct connections.
-            proofs: Verifies that a connection comes from a peer.
-            open_lanes: Admits peers and tracks their streams.
-            inlet: Receives the Raft frames.
-            payload_of: Returns the payload at a log index, or None past the end of the log.
-            vitals: Returns this node's response to a health probe.
-            signed: Returns a signed checkpoint for a tree size.
-            recoveries: Handles recovery requests.
+        `payload_of` returns the payload at a log index, or None past the end of the log. `vitals`
+        answers a health probe, and `signed` returns a signed checkpoint for a tree size.
         """
         self._identity = identity
         self._certificates = certificates
@@ -208,7 +200,6 @@ def _certificate(context: Context) -> bytes:
 
 
 async def _next_frame(context: Context) -> bytes | None:
-    """Returns the next frame, or None at the end of the stream."""
     frame = cast("object", await context.read())
     return frame if isinstance(frame, bytes) else None
 

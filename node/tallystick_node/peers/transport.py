@@ -100,17 +100,7 @@ class Transport:
         pins: Incarnations,
         events: LinkEvents,
     ) -> None:
-        """Creates the streams. Call `start` to connect them.
-
-        Args:
-            identity: This node's certificate and CAs.
-            certificates: The TLS contexts for direct connections.
-            proofs: Creates the proofs that identify this node before the TLS handshake.
-            lineage: This node's restore epoch.
-            peers: All peers.
-            pins: The peers' pinned incarnations.
-            events: The callbacks for connection failures and rejections.
-        """
+        """Creates the streams. Call `start` to connect them."""
         self._shared = (identity, certificates, proofs, lineage, pins, events)
         self._lanes: dict[tuple[int, bool], PeerStream] = {}
         self._tasks: dict[PeerStream, asyncio.Task[None]] = {}
@@ -125,7 +115,6 @@ class Transport:
                 self._tasks[lane] = task
 
     def stop_dialling(self) -> None:
-        """Closes all outbound streams and stops reconnecting."""
         for task in self._tasks.values():
             task.cancel()
 
@@ -306,7 +295,6 @@ class PeerStream:
         return await dial(*to, self._proofs.make(self.peer, is_next=True))
 
     async def _serve_by_stream(self) -> None:
-        """Runs one connection over gRPC."""
         channel = channel_to(self._identity, self.peer, self.address)
         stream = GrpcStream(channel, self.name, self._hello)
         try:
@@ -400,7 +388,6 @@ class PeerStream:
 
 
 def _reason(error: Exception) -> str:
-    """Returns a short, human-readable description of a connection error."""
     if isinstance(error, aio.AioRpcError):
         return error.details() or error.code().name
     names_itself = isinstance(error, ssl.SSLError | socket.gaierror)

@@ -167,7 +167,6 @@ class Hello:
         return cls(ledger_id, raft_id, incarnation)
 
     def metadata(self) -> Metadata:
-        """Returns the hello as gRPC metadata."""
         return (
             (LEDGER_ID_KEY, self.ledger_id),
             (RAFT_ID_KEY, str(self.raft_id)),

@@ -152,13 +152,10 @@ class Listing:
 
 @dataclass(frozen=True, slots=True)
 class Page:
-    """One page of an account's history, in wire format.
+    """One page of an account's history, in wire format (ledger.proto).
 
-    Attributes:
-        records: The records, 240 bytes each (ledger.proto).
-        effects: The effects, 128 bytes each.
-        conts: The CONT records, 128 bytes each, if requested.
-        position: Where the next page starts (exclusive if newest first), or None at the end.
+    Records have 240 bytes each, and effects and CONT records (if requested) 128. `position` is
+    where the next page starts (exclusive if newest first), or None at the end.
     """
 
     records: bytes = b""

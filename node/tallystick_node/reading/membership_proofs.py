@@ -57,15 +57,9 @@ _ASK_AGAIN_S: Final = 0.1
 class MembershipProofs:
     """Proves each membership change with signatures from the previous voters.
 
-    Attributes:
-        directory: The node's directory. Holds the members file, for users and restored nodes.
-        genesis: The ledger's genesis.
-        authorities: Returns the currently trusted CA certificates, in PEM format.
-        store: Stores the changes and their proofs.
-        reads: Looks up the records.
-        proofs: Signs checkpoints for this node.
-        membership: Returns the current membership.
-        ask: Requests a signed checkpoint, given a peer and a tree size. Returns None on failure.
+    The node's `directory` holds the members file, for users and restored nodes. `authorities`
+    returns the trusted CA certificates as PEM. `ask` requests a signed checkpoint, given a peer and
+    a tree size, and returns None on failure.
     """
 
     directory: Path

@@ -120,14 +120,10 @@ class Proofs:
         party: Hashable = None,
         size: int = 0,
     ) -> SignedReceipt:
-        """Returns a signed receipt for a record and its effects on `account`.
+        """Returns a signed receipt for the record `sequence` and its effects on `account`.
 
-        Args:
-            found: The record's envelope.
-            sequence: The record's sequence number.
-            account: The account (16 bytes) whose effects to include.
-            party: Identifies the caller for fair queuing.
-            size: The tree size to prove against, or 0 for the latest.
+        `party` identifies the caller for fair queuing. `size` is the tree size to prove against, or
+        0 for the latest.
 
         Raises:
             DamagedLogError: The stored envelope does not match the log tree.

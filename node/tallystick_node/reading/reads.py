@@ -38,26 +38,16 @@ class ReadTimeoutError(NodeError):
 
 
 class ReadIndexSource(Protocol):
-    """A provider of Raft read indexes."""
-
     async def read_index(self) -> int:
         """Returns the log index that must be applied before a linearizable read."""
 
 
 @dataclass(frozen=True, slots=True)
 class FoundEnvelope:
-    """An envelope from the log, with its position, results and effects.
+    """An envelope from the log, with its 0-based `position` in the block.
 
-    Attributes:
-        envelope: The encoded envelope.
-        first_sequence: The sequence number of its first record.
-        timestamp_ns: The timestamp of its first record.
-        record_count: Number of records.
-        position: Its 0-based position in the block.
-        rules_version: The block's rules version.
-        code: 0 if it was executed, otherwise a code from 64 to 67.
-        results: The results, 16 bytes for every record.
-        effects: The effects, 128 bytes each.
+    The timestamp is its first record's. `code` is 0 if it was executed, otherwise 64 to 67.
+    `results` has 16 bytes for every record, and `effects` 128 each.
     """
 
     envelope: bytes
@@ -74,8 +64,7 @@ class FoundEnvelope:
 class Reads:
     """Tracks apply progress, lets reads wait for it, and looks up envelopes.
 
-    Attributes:
-        on_wait: Called whenever a read starts waiting for a block.
+    Calls `on_wait` whenever a read starts waiting for a block.
     """
 
     def __init__(
@@ -120,7 +109,6 @@ class Reads:
 
     @property
     def is_waiting(self) -> bool:
-        """Whether any read is waiting for an entry to be applied."""
         return self._waiting_count > 0
 
     def applied(self, index: int, next_sequence: int, log_time_ns: int) -> None:
@@ -195,10 +183,7 @@ class Reads:
         the sequence number may be slightly older than the rows, so a watch from it still misses
         nothing.
 
-        Args:
-            party: The calling principal, for fair queuing.
-            row_count: An upper bound on the number of rows read.
-            read: Reads from the kernel, in one or more calls.
+        `party` is the caller, for fair queuing. `row_count` is an upper bound on the rows read.
         """
         for attempt in range(READS_OF_ONE_STATE):
             before = self._kernel.status().next_sequence
@@ -236,7 +221,6 @@ class Reads:
         return None if first is None else self.find(first)
 
     def find(self, sequence: int) -> FoundEnvelope | None:
-        """Returns the envelope that contains the record `sequence`, or None."""
         if not 0 < sequence < self._next_sequence:
             return None
         index = self._store.index_of_sequence(sequence)
@@ -252,7 +236,6 @@ class Reads:
 
 
 def _cut_out(block: AppliedBlock, sequence: int) -> FoundEnvelope | None:
-    """Extracts the envelope that contains the record `sequence` from a block."""
     for position, (first, count, offset) in enumerate(block.envelopes()):
         if first <= sequence < first + count:
             size = ENVELOPE_PREFIX_BYTES + RECORD_BYTES * count

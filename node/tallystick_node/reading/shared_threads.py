@@ -27,7 +27,6 @@ class SharedThreads:
     """
 
     def __init__(self, threads: int, name: str) -> None:
-        """Creates a pool of `threads` threads, named after `name`."""
         self._executor = ThreadPoolExecutor(threads, name)
         self._free = threads
         self._queue: FairQueue[tuple[Callable[[], Any], asyncio.Future[Any]]] = FairQueue(1)
@@ -81,7 +80,6 @@ class Places:
         return True
 
     def give_back(self, party: Hashable) -> None:
-        """Releases a slot."""
         self._taken[party] -= 1
         if not self._taken[party]:
             del self._taken[party]

@@ -22,7 +22,6 @@ StatusSource = Callable[[], pb.GetStatusResponse]
 
 
 def set_state(response: pb.GetStatusResponse, state: KernelStatus) -> None:
-    """Copies the kernel's status fields into a GetStatus response."""
     response.next_sequence = state.next_sequence
     response.log_time_ns = state.min_next_timestamp_ns
     response.tree_size = state.tree_size

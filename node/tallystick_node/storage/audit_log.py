@@ -39,17 +39,11 @@ _MAX_INTEGER: Final = 2**63 - 1
 
 @dataclass(frozen=True, slots=True)
 class AuditRead:
-    """An audit log entry: one call made with an AUDIT key.
+    """An audit log entry: one call made with an AUDIT key, timed by the node's clock.
 
-    Attributes:
-        at_ns: The time of the call, by the node's clock.
-        key: The caller's public key.
-        method: The RPC's name.
-        asked: A text description of the request.
-        concerned: The requested ids, related accounts and their owners, 16 bytes each.
-        concerns_more: Whether `concerned` was truncated.
-        answered: Whether the call succeeded.
-        number: The entry's position in the audit log, or 0 if not yet written.
+    `asked` describes the request. `concerned` has the requested ids, related accounts and their
+    owners, 16 bytes each, and `concerns_more` if truncated. `answered` means it succeeded. `number`
+    is the position in the audit log, or 0 if not yet written.
     """
 
     at_ns: int
@@ -64,16 +58,10 @@ class AuditRead:
 
 @dataclass(frozen=True, slots=True)
 class Wanted:
-    """An audit log query. An entry must match all filters that are set.
+    """An audit log query. An entry must match all filters that are not empty or 0.
 
-    Attributes:
-        about: An id that the call touched. Empty matches any.
-        key: The caller's public key. Empty matches any.
-        since_ns: The earliest time, inclusive.
-        until_ns: The latest time, exclusive. 0 means no limit.
-        oldest_first: The sort order.
-        behind: The entry number to continue after, or 0 for the first page.
-        limit: Maximum number of entries.
+    `about` is an id that the call touched, and `key` the caller's. The period is [`since_ns`,
+    `until_ns`). `behind` is the entry number to continue after.
     """
 
     about: bytes = b""
@@ -87,12 +75,7 @@ class Wanted:
 
 @dataclass(frozen=True, slots=True)
 class AuditLogPage:
-    """One page of audit log entries.
-
-    Attributes:
-        reads: The entries, in the requested order.
-        complete_since_ns: The time from which the audit log has no missing entries.
-    """
+    """One page of the audit log, which has no missing entries from `complete_since_ns` on."""
 
     reads: list[AuditRead]
     complete_since_ns: int
@@ -139,7 +122,6 @@ class AuditLogFile:
                 pass
 
     def page(self, wanted: Wanted) -> AuditLogPage:
-        """Returns the entries that match a query."""
         above, below = 0, _MAX_INTEGER
         if wanted.behind and wanted.oldest_first:
             above = wanted.behind
@@ -181,6 +163,5 @@ class AuditLogFile:
         return True
 
     def _one(self, question: str, *values: int) -> int:
-        """Runs a query that returns a single integer."""
         (value,) = self._db.execute(question, values).fetchone()
         return int(value)

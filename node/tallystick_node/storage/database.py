@@ -126,10 +126,8 @@ class Database:
     def open(cls, path: Path, *, drop_torn_log: bool = False, turn: int = 0) -> Self:
         """Opens an existing database, and empties its indexes if a rebuild is scheduled.
 
-        Args:
-            path: The database directory.
-            drop_torn_log: Whether to discard the write-ahead log from its first corrupt record on.
-            turn: This node's slot for staggered writes, below `WRITE_TURNS`.
+        `drop_torn_log` discards the write-ahead log from its first corrupt record on. `turn` is
+        this node's slot for staggered writes, below `WRITE_TURNS`.
 
         Raises:
             NotInitialisedError: There is no database at `path`.
@@ -163,7 +161,6 @@ class Database:
             return row
 
     def batch(self) -> WriteBatch:
-        """Returns an empty write batch."""
         return WriteBatch(raw_mode=True)
 
     def write(self, batch: WriteBatch) -> None:
@@ -239,7 +236,6 @@ class Database:
         self.log.compact_range(None, index_key(high - 1), options)
 
     def close(self) -> None:
-        """Closes the database and releases its lock."""
         # Each handle keeps RocksDB's lock held.
         self.handles.clear()
         for family in self._families[1:]:

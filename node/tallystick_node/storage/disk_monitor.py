@@ -30,11 +30,7 @@ _log = structlog.get_logger(__name__)
 
 
 class DiskMonitor:
-    """Monitors free disk space. Use only on the event loop.
-
-    Attributes:
-        is_full: Whether the node is rejecting new writes for lack of space.
-    """
+    """Monitors free disk space, on the event loop only. New writes are rejected while `is_full`."""
 
     def __init__(
         self,
@@ -62,7 +58,6 @@ class DiskMonitor:
         )
 
     async def run(self) -> None:
-        """Checks the disk periodically, until cancelled."""
         while True:
             await self.look()
             await asyncio.sleep(DISK_CHECK_S)
@@ -102,7 +97,6 @@ class DiskMonitor:
         return room.measure()
 
     def _say(self, fill: Fill) -> None:
-        """Logs a change in the fill level."""
         free_mib = self._store.room.free_bytes >> 20
         if fill > self._said:
             (_log.error if self.is_full else _log.warning)(_EVENTS[fill], free_mib=free_mib)

@@ -30,8 +30,6 @@ _OUT_SHARE: Final = 4
 
 
 class Fill(IntEnum):
-    """How full the disk is."""
-
     AMPLE = 0
     LOW = 1
     FULL = 2
@@ -41,11 +39,8 @@ class Fill(IntEnum):
 class DiskSpace:
     """Measures the free space for a node's directory and manages its reserve file.
 
-    Only one task may call `measure` and manage the reserve. The rest is thread-safe.
-
-    Attributes:
-        fill: The fill level at the last `measure`.
-        free_bytes: The free space at the last `measure`.
+    `fill` and `free_bytes` are as of the last `measure`. Only one task may call `measure` and
+    manage the reserve. The rest is thread-safe.
     """
 
     def __init__(self, directory: Path, unwritten_bytes: Callable[[], int]) -> None:
@@ -58,7 +53,6 @@ class DiskSpace:
         self.free_bytes = 0
 
     def measure(self) -> Fill:
-        """Updates `free_bytes` and `fill`, and returns the fill level."""
         disk = os.statvfs(self._directory)
         self.free_bytes = disk.f_bavail * disk.f_frsize
         share = disk.f_blocks * disk.f_frsize // MARGIN_SHARE
@@ -92,7 +86,6 @@ class DiskSpace:
         return path.stat().st_size if path.exists() else 0
 
     def release_reserve(self) -> None:
-        """Deletes the reserve file, which frees its space."""
         (self._directory / RESERVE_FILE).unlink(missing_ok=True)
 
 

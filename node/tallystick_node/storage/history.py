@@ -42,11 +42,8 @@ Page = tuple[bytes, bytes, int]
 class Run:
     """A sorted run of postings for the sequence numbers [first, end).
 
-    Attributes:
-        level: 0 for a partial chunk, 1 for a chunk. Higher levels merge several lower runs.
-        first: The sequence number of the first record.
-        end: The sequence number after the last record.
-        is_complete: Whether the run ends at a chunk boundary. Always true from level 1 on.
+    Level 0 is a partial chunk, 1 a chunk, and higher levels merge several lower runs. `is_complete`
+    means it ends at a chunk boundary, as it always does from level 1 on.
     """
 
     level: int
@@ -56,18 +53,12 @@ class Run:
 
     @property
     def prefix(self) -> bytes:
-        """The key prefix of the run's pages."""
         return _PREFIX.pack(self.level, self.first)
 
 
 @dataclass(frozen=True, slots=True)
 class Catalogue:
-    """The list of runs that make up the history index, in sequence order.
-
-    Attributes:
-        chunk_records: The chunk size that the index was built with.
-        runs: The runs, in log order.
-    """
+    """The runs of the history index, in sequence order, and the chunk size it was built with."""
 
     chunk_records: int
     runs: tuple[Run, ...] = ()
@@ -120,7 +111,6 @@ class HistoryRows:
         return None if row is None else Catalogue.decode(row)
 
     def reset_history(self) -> None:
-        """Deletes the whole history index."""
         try:
             batch = self._database.batch()
             batch.delete(CATALOGUE_KEY)
@@ -135,7 +125,6 @@ class HistoryRows:
         self._delete([(_PREFIX.pack(level, end), bytes([level + 1])) for level in levels])
 
     def clear_run(self, run: Run) -> None:
-        """Deletes a run's pages."""
         self._delete([_range_of(run)])
 
     def write_pages(self, run: Run, pages: Sequence[Page]) -> None:

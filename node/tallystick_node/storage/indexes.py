@@ -93,7 +93,6 @@ def note_damage(directory: Path, error: Exception) -> None:
 
 
 def must_rebuild(directory: Path) -> bool:
-    """Returns whether an index rebuild is scheduled."""
     return (directory / REBUILD_FILE).exists()
 
 

@@ -52,8 +52,6 @@ LogWrite = tuple[Sequence[LogEntry], HardState | None]
 
 
 class LogRows:
-    """Reads and writes the Raft log and hard state."""
-
     def __init__(
         self, database: Database, mark: SyncMark, state: StateRow, sealed: SealedLog
     ) -> None:
@@ -108,13 +106,10 @@ class LogRows:
         return self._sealed.lost_with(index) if index < self.open_from else [index]
 
     def put_back(self, payloads: Mapping[int, bytes]) -> bool:
-        """Durably restores corrupt payloads, if they match their digests.
+        """Durably restores corrupt payloads, or writes nothing and returns False if digests differ.
 
         `payloads` must cover all indexes from `lost_with`, and need not be trusted. A write failure
         is fatal.
-
-        Returns:
-            False if the payloads do not match, in which case nothing is written.
 
         Raises:
             DamagedLogError: An entry's meta row is corrupt too.
@@ -226,7 +221,6 @@ class LogRows:
 
     @property
     def segments(self) -> SealedLog:
-        """The sealed part of the log."""
         return self._sealed
 
     def payload(self, index: int) -> bytes | None:

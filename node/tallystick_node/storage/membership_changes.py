@@ -26,12 +26,8 @@ _PROOF: Final = b"proof"
 
 @dataclass(frozen=True, slots=True)
 class MembershipChange:
-    """The position of a MEMBERS or AUTHORITY record in the log.
-
-    Attributes:
-        sequence: The record's sequence number.
-        index: The log index of its block.
-        size: The tree size after that block.
+    """A MEMBERS or AUTHORITY record's position, its block's log index and the tree size after
+    it.
     """
 
     sequence: int
@@ -76,7 +72,6 @@ class MembershipChangeRows:
                 self._steps.append(step)
 
     def proof_of(self, step: MembershipChange) -> str | None:
-        """Returns the encoded receipt that proves a change, or None."""
         text: bytes | None = self._database.rows.get(_PROOF + index_key(step.sequence))
         return None if text is None else text.decode()
 

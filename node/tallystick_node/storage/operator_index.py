@@ -96,7 +96,6 @@ class OperatorRows:
 
 
 def _rows_of(ids: bytes, principal: bytes) -> Iterator[bytes]:
-    """Yields the id rows that belong to `principal`."""
     at = ids.find(principal)
     while at >= 0:
         if at % _ID_ROW_BYTES == _PRINCIPAL:

@@ -33,20 +33,13 @@ index_key: Final[Callable[[int], bytes]] = _KEY.pack
 
 
 def index_of_key(key: bytes) -> int:
-    """Decodes a key that `index_key` created."""
     number: int = _KEY.unpack(key)[0]
     return number
 
 
 @dataclass(slots=True, unsafe_hash=True)
 class HardState:
-    """Raft's persistent state: current term, vote and commit index.
-
-    Attributes:
-        term: The latest term that this node has seen.
-        vote: The Raft id that it voted for in `term`, or 0.
-        commit: An index known to be committed.
-    """
+    """Raft's persistent state: latest term, the Raft id voted for in it or 0, and commit index."""
 
     term: int
     vote: int
@@ -55,12 +48,9 @@ class HardState:
 
 @dataclass(slots=True, unsafe_hash=True)
 class LogEntry:
-    """A Raft log entry. The payload is a block, or empty for a no-op entry.
+    """A Raft log entry, with a 1-based index.
 
-    Attributes:
-        index: The 1-based log index.
-        term: The term of the leader that created the entry.
-        payload: A block (format.md section 8), or empty for Raft's internal entries.
+    The payload is a block (format.md section 8), or empty for Raft's internal entries.
     """
 
     index: int
@@ -72,10 +62,8 @@ class LogEntry:
 class Recovered:
     """The Raft state that `Store.open` found on disk and validated.
 
-    Attributes:
-        hard_state: The hard state, with `commit` raised to the applied index.
-        runs: The (first index, term) of each run of entries with the same term, ascending.
-        last_index: The last log index, or 0 for an empty log.
+    `hard_state.commit` is raised to the applied index. `runs` has the (first index, term) of each
+    term, ascending. `last_index` is 0 for an empty log.
     """
 
     hard_state: HardState
@@ -85,12 +73,9 @@ class Recovered:
 
 @dataclass(slots=True)
 class StateRow:
-    """The row that ends each group of log writes.
+    """The row that ends each group of log writes, with the state as of that group.
 
-    Attributes:
-        hard_state: The hard state as of this group.
-        last_index: The last log index after this group.
-        group: The number of earlier groups, which is compared with the sync mark.
+    `group` is the number of earlier groups, which is compared with the sync mark.
     """
 
     hard_state: HardState
@@ -136,11 +121,7 @@ class DigestKind(IntEnum):
 class EntryMeta:
     """An entry's metadata, stored separately to distinguish corruption from absence.
 
-    Attributes:
-        term: The entry's term.
-        length: The payload's size in bytes.
-        digest: The payload's digest, also for an empty payload.
-        kind: The hash function used.
+    `length` (in bytes) and `digest` are the payload's, even if it is empty.
     """
 
     term: int
@@ -156,7 +137,6 @@ class EntryMeta:
         return cls(entry.term, len(entry.payload), kind.digest(entry.payload), kind)
 
     def matches(self, payload: bytes) -> bool:
-        """Returns whether `payload` has the recorded length and digest."""
         return len(payload) == self.length and self.kind.digest(payload) == self.digest
 
     def encode(self) -> bytes:

@@ -86,20 +86,14 @@ class SealedRow:
 
 
 class _Named(NamedTuple):
-    """A segment's first log index and its hash."""
-
     first: int
     name: bytes
 
 
 class SealedLog:
-    """Locates, reads and repairs the segment files of one store.
+    """Locates, reads and repairs the segment files of one store. `row` is their current extent.
 
     Only one thread may call `put` and `mend`. Any thread may read.
-
-    Attributes:
-        row: The current extent of the sealed log.
-        directory: The directory of the segment files.
     """
 
     def __init__(self, database: Database, directory: Path, ledger_id: bytes) -> None:
@@ -200,7 +194,6 @@ class SealedLog:
         return range(named.first, end)
 
     def _named(self, index: int) -> _Named:
-        """Returns the first index and hash of the segment that contains `index`."""
         cursor = self._database.rows.iter()
         cursor.seek_for_prev(SEGMENT_PREFIX + index_key(index))
         if not cursor.valid() or not cursor.key().startswith(SEGMENT_PREFIX):

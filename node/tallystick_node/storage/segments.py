@@ -66,15 +66,10 @@ Runs = tuple[tuple[int, int], ...]
 
 @dataclass(frozen=True, slots=True)
 class Table:
-    """A segment's table of contents, whose hash is the segment's name.
+    """A segment's table of contents, for log indexes `first` to `last`. Its hash is the name.
 
-    Attributes:
-        first: The log index of the first entry.
-        last: The log index of the last entry.
-        ledger_id: The ledger's id (32 bytes).
-        previous: The previous segment's name, or `NO_SEGMENT`.
-        runs: The entries' terms. The first run starts at `first`.
-        chunks: The (first index, SHA-256) of each chunk, ascending.
+    `previous` is the previous segment's name, or `NO_SEGMENT`. `runs` has the entries' terms, from
+    `first`. `chunks` has each chunk's (first index, SHA-256), ascending.
     """
 
     first: int
@@ -127,9 +122,7 @@ class Table:
 class Segment:
     """A thread-safe reader for one segment file. It does not keep the file open.
 
-    Attributes:
-        path: The file's path.
-        table: The segment's table, verified against the file name.
+    `table` is verified against the file name.
     """
 
     def __init__(self, path: Path, table: Table, sizes: tuple[int, ...]) -> None:
@@ -168,12 +161,10 @@ class Segment:
 
     @property
     def first(self) -> int:
-        """The log index of the first entry."""
         return self.table.first
 
     @property
     def last(self) -> int:
-        """The log index of the last entry."""
         return self.table.last
 
     @property
@@ -370,12 +361,10 @@ def write_segment(
 
 
 def file_name(first: int, name: bytes) -> str:
-    """Returns the file name for a segment's first index and hash."""
     return f"{first:020}-{name.hex()}{_SUFFIX}"
 
 
 def _parse(path: Path) -> tuple[int, bytes]:
-    """Returns the first index and hash in a segment's file name."""
     first, _, name = path.name.removesuffix(_SUFFIX).partition("-")
     try:
         return int(first), bytes.fromhex(name)

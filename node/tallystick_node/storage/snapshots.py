@@ -81,7 +81,6 @@ class Snapshots:
         return next((path.stat().st_size for path in self._paths()), 0)
 
     def damaged(self) -> list[Path]:
-        """Returns the paths of the corrupt snapshot files."""
         return [path for path in self._paths() if _read(path) is None]
 
     def _paths(self) -> list[Path]:

@@ -119,12 +119,8 @@ class Store(LogRows, DerivedRows, HistoryRows):
     ) -> None:
         """Creates an empty store in a new or empty directory.
 
-        Args:
-            directory: The store's directory.
-            owner: The node that the store belongs to.
-            term: The initial term. A recovered node passes the highest one it may have seen.
-            recovery: For a recovered node, the signed recovery (peers/node_recovery.py).
-            database: The database backend.
+        A recovered node passes the highest `term` it may have seen, and the signed `recovery`
+        (peers/node_recovery.py).
 
         Raises:
             AlreadyInitialisedError: The directory is not empty.
@@ -288,7 +284,6 @@ class Store(LogRows, DerivedRows, HistoryRows):
         return incarnation
 
     def pinned_incarnation(self, raft_id: int) -> bytes | None:
-        """Returns a peer's pinned incarnation, or None."""
         pinned: bytes | None = self._database.rows.get(PEER_PREFIX + index_key(raft_id))
         return pinned
 

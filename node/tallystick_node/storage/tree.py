@@ -30,12 +30,9 @@ _BLOCK_ENDS: Final = 255  # above any real level: 2^64 leaves need only eight
 
 
 class Leaves(NamedTuple):
-    """A block's additions to the log tree.
+    """A block's additions to the log tree, from the leaf index `first`.
 
-    Attributes:
-        first: The index of the block's first leaf.
-        hashes: The leaf hashes, 32 bytes per envelope. Never empty.
-        subtrees: The subtrees that these leaves complete, as in `Applied.subtrees`.
+    `hashes` has 32 bytes per envelope and is never empty. `subtrees` is as in `Applied.subtrees`.
     """
 
     first: int
@@ -53,7 +50,6 @@ class TreeRows:
         self._database = database
 
     def put_leaves(self, batch: WriteBatch, leaves: Leaves, timestamp_ns: int) -> None:
-        """Adds a block's leaves, completed subtrees and timestamp to a batch."""
         family = self._database.handles["tree"]
         end = leaves.first + len(leaves.hashes) // HASH_BYTES
         batch.put(_key(0, leaves.first), leaves.hashes, family)
@@ -126,7 +122,6 @@ class TreeRows:
         return None if value is None else index_of_key(value)
 
     def tree_leaf_count(self) -> int:
-        """Returns the number of stored leaves."""
         cursor = self._database.tree.cursor()
         cursor.seek_for_prev(_key(1, 0))
         if cursor.valid() and cursor.key() == _key(1, 0):

@@ -60,14 +60,8 @@ _KEY_PRINCIPAL: Final = KeyRow.LAYOUT.slice_of("principal")
 class DuplicateLookup:
     """Reads the original results of duplicate and expired envelopes on a thread.
 
-    Call its methods on the event loop.
-
-    Attributes:
-        kernel: The state, used to look up keys.
-        store: Holds the log, the derived rows and the id index.
-        wait: `Reads.wait_for_sequence`.
-        monotonic_s: A monotonic clock.
-        undecided_until_ns: The latest `valid_until` of any envelope whose TOO_LATE was deferred.
+    Call its methods on the event loop. `wait` is `Reads.wait_for_sequence`. `undecided_until_ns` is
+    the latest `valid_until` of any envelope whose TOO_LATE was deferred.
     """
 
     kernel: Kernel
@@ -180,5 +174,4 @@ def _without_signature(envelope: bytes) -> tuple[bytes, bytes]:
 
 
 def _original(block: AppliedBlock, first: int, count: int) -> Original:
-    """Extracts one envelope's results from an applied block."""
     return Original(first, block.timestamp_ns(first), count, block.results_of(first, count))

@@ -28,8 +28,6 @@ SMOOTHING: Final = 8
 
 
 class Timer(Protocol):
-    """A cancellable timer, such as `asyncio.TimerHandle`."""
-
     def cancel(self) -> None:
         """Cancels the timer."""
 
@@ -61,7 +59,6 @@ class GroupCommit:
         return self._last_group > 1 or self.is_awaited
 
     def proposed(self, messages: int) -> None:
-        """Records that a group with this many messages was proposed."""
         self._last_group = messages
         self._may_leave = False
         if messages > GROUP_WAIT_ABOVE:

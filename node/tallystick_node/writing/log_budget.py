@@ -34,13 +34,7 @@ _REVOKING_EXTRA_SHARE: Final = 16
 
 @dataclass(eq=False)
 class LogBudget:
-    """A leaky bucket of log bytes for each principal.
-
-    Attributes:
-        kernel: The state, used to look up keys.
-        daily_bytes: Each principal's daily quota.
-        clock_s: A monotonic clock.
-    """
+    """A leaky bucket of log bytes, `daily_bytes` for each principal. `clock_s` is monotonic."""
 
     kernel: Kernel
     daily_bytes: int

@@ -46,15 +46,7 @@ class Witness(Protocol):
 
 @dataclass(kw_only=True)
 class MembershipChanger:
-    """Submits the next MEMBERS record while this node is the leader.
-
-    Attributes:
-        raft_id: This node's Raft id.
-        membership: Returns the current membership.
-        proposer: This node's replica.
-        witness: Reports the health of peers.
-        submit: Submits a MEMBERS record through the write pipeline.
-    """
+    """Submits the next MEMBERS record through the write pipeline while this node is the leader."""
 
     raft_id: int
     membership: Callable[[], Membership]
@@ -63,7 +55,6 @@ class MembershipChanger:
     submit: Callable[[Members], Awaitable[SubmitResponse]]
 
     async def run(self) -> None:
-        """Checks for a pending change periodically and submits it, until cancelled."""
         while True:
             await asyncio.sleep(MEMBERS_CHECK_S)
             step = self.next_step() if self.proposer.may_change_members else None

@@ -15,8 +15,6 @@ _SIGNER: Final = HEADER.slice_of("signer")
 
 
 class Budget(Protocol):
-    """A per-principal quota on log bytes."""
-
     def wait_s(self, principal: bytes, size_bytes: int, key: bytes = b"") -> float:
         """Returns the seconds until `principal` may write `size_bytes`, or 0 if it may now.
 

@@ -577,6 +577,5 @@ class Pipeline:
             )
 
     def _refuse(self, submission: Submission, code: Code) -> None:
-        """Rejects every envelope of a submission with `code`."""
         if not submission.reply.done():
             submission.reply.set_result(refuse_whole(submission.message, code))

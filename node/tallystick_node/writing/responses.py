@@ -39,13 +39,9 @@ _KEY_IS_OVER: Final = frozenset({Code.KEY_REVOKED, Code.KEY_EXPIRED})
 
 @dataclass(frozen=True, slots=True)
 class Original:
-    """The position and results of an envelope's first execution.
+    """The position and results (16 bytes for every record) of an envelope's first execution.
 
-    Attributes:
-        first_sequence: The sequence number of its first record.
-        timestamp_ns: The timestamp of its first record.
-        record_count: Number of records.
-        results: The results, 16 bytes for every record.
+    The timestamp is its first record's.
     """
 
     first_sequence: int
@@ -55,8 +51,6 @@ class Original:
 
 
 class Lookups(Protocol):
-    """Looks up the original results of resubmitted envelopes."""
-
     async def by_sequence(self, first_sequences: Sequence[int]) -> Mapping[int, Original]:
         """Returns the original results for these first sequence numbers, where available."""
 
@@ -107,11 +101,7 @@ async def answer_mixed(
 ) -> SubmitResponse:
     """Builds the response for a message whose envelopes had different outcomes.
 
-    Args:
-        admission: The admission results of the message's batch.
-        position: The message's position in `admission`.
-        share: The outcomes of the envelopes that were ordered.
-        lookups: Finds the original results of resubmitted envelopes.
+    `position` is the message's in `admission`, which covers its batch.
     """
     parts: list[_Now | _Before | _Late] = []
     late: list[bytes] = []
@@ -218,7 +208,6 @@ def count_bad_signatures(codes: bytes) -> int:
 
 
 def refusal_outcome(code: int) -> bytes:
-    """Returns the encoded outcome of an envelope that was rejected with `code`."""
     return OUTCOME.pack(code, 0, 0, 0, 0, 0)
 
 

@@ -48,14 +48,12 @@ class Ticker:
     _inherited_until_ns: int = field(default=0, init=False)
 
     def leadership_changed(self, *, leading: bool) -> None:
-        """Enables or disables ticks when leadership changes."""
         self._leading = leading
         # Even if the state has no live id: an envelope lost with the old leader left no trace.
         if leading:
             self._inherited_until_ns = self.clock_ns() + self.max_lifetime_ns + MAX_ID_AHEAD_NS
 
     async def run(self) -> None:
-        """Submits a tick whenever one is due, until cancelled."""
         while True:
             await asyncio.sleep(TICK_CHECK_S)
             if self._leading and self.pipeline.idle and self.due(self.clock_ns()):

@@ -31,9 +31,8 @@ _ENCODED_POINT = slice(0, 32)
 class UnknownSigner:
     """The result of checking a message from a new connection.
 
-    Attributes:
-        admission: The message's admission results. Verified, unless `bad` is non-empty.
-        bad: The sampled envelopes if all their signatures were invalid, otherwise empty.
+    `bad` has the sampled envelopes if all their signatures were invalid. Otherwise it is empty, and
+    `admission` is verified.
     """
 
     admission: Admission
@@ -51,15 +50,10 @@ class Verifier:
         entropy: Callable[[int], bytes],
         fast_path_threads: int = 1,
     ) -> None:
-        """Creates the verifier and its thread pool.
+        """Uses up to `threads` per batch in the core, or `fast_path_threads` in `check_fast_path`.
 
-        Args:
-            kernel: The state, used to look up signers and ids.
-            threads: Maximum threads per batch inside the core.
-            entropy: Returns unpredictable bytes. An attacker who could predict the batch
-                coefficients could make invalid signatures cancel out.
-            fast_path_threads: Threads for a batch that `check_fast_path` verifies on the event
-                loop.
+        `entropy` must be unpredictable. An attacker who could predict the batch coefficients could
+        make invalid signatures cancel out.
         """
         self._kernel = kernel
         self._threads = threads
@@ -78,7 +72,6 @@ class Verifier:
         return admission
 
     async def check_in_thread(self, messages: list[bytes], now_ns: int) -> Admission:
-        """Runs `check` on the verifier's thread."""
         loop = asyncio.get_running_loop()
         return await loop.run_in_executor(self._executor, self.check, messages, now_ns)
 
@@ -109,7 +102,6 @@ class Verifier:
         return UnknownSigner(admission, ())
 
     async def check_stranger_in_thread(self, message: bytes, now_ns: int) -> UnknownSigner:
-        """Runs `check_stranger` on the verifier's thread."""
         loop = asyncio.get_running_loop()
         return await loop.run_in_executor(self._executor, self.check_stranger, message, now_ns)
 

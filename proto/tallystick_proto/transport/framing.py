@@ -12,12 +12,10 @@ _MANY_PARTS: Final = 1024  # join fragments at this count, as each costs 300 byt
 class FrameDecoder:
     """An incremental decoder for messages with a 4-byte little-endian length prefix.
 
-    Attributes:
-        is_broken: Whether a length exceeded the limit. No further messages are returned.
+    Once a length exceeds the limit, it `is_broken` and returns no further messages.
     """
 
     def __init__(self, most_bytes: int) -> None:
-        """Accepts messages of up to `most_bytes`."""
         self.is_broken = False
         self._most_bytes = most_bytes
         self._length = b""  # the current message's length prefix, as received so far
@@ -26,7 +24,6 @@ class FrameDecoder:
 
     @property
     def is_receiving(self) -> bool:
-        """Whether a message has been partly received."""
         return bool(self._length)
 
     def cut(self, data: bytes) -> list[bytes]:

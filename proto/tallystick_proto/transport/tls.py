@@ -52,13 +52,10 @@ class SecureTransport(asyncio.Protocol):
         server_hostname: str | None,
         handshakes: Executor | None,
     ) -> None:
-        """Creates the transport. Call `shake_hands` once the TCP connection is made.
+        """Call `shake_hands` once the TCP connection is made.
 
-        Args:
-            above: The application protocol.
-            context: A server or client TLS context.
-            server_hostname: The expected server name, or None on the server side.
-            handshakes: The executor for the handshake, or None to run it on the event loop.
+        `above` is the application protocol. `server_hostname` is None on the server side. Without
+        `handshakes`, the handshake runs on the event loop.
         """
         self.certificate = b""
         self._above = above
@@ -150,13 +147,11 @@ class SecureTransport(asyncio.Protocol):
         self._stop_listening()
 
     def resume_reading(self) -> None:
-        """Resumes delivering data."""
         if self._is_paused:
             self._is_paused = False
             self._read_soon()
 
     def is_closing(self) -> bool:
-        """Returns whether the transport is closing or closed."""
         return self._is_closing
 
     def close(self) -> None:
@@ -188,7 +183,6 @@ class SecureTransport(asyncio.Protocol):
         self._connection = cast("asyncio.Transport", transport)
 
     def data_received(self, data: bytes) -> None:
-        """Feeds received bytes to the handshake or the decryption."""
         if self._is_closing:
             return
         if self._is_open:

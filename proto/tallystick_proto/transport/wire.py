@@ -52,12 +52,7 @@ class WireError(ValueError):
 
 @dataclass(frozen=True, slots=True)
 class LeaderHint:
-    """The Raft id and client address of the node that is believed to be the leader.
-
-    Attributes:
-        raft_id: The leader's Raft id, or 0 if unknown.
-        address: The `host:port` of its client port, or empty if unknown.
-    """
+    """The presumed leader's Raft id and client `host:port`, or 0 and empty if unknown."""
 
     raft_id: int
     address: str
@@ -85,7 +80,6 @@ class SubmitResponse:
 
 
 def encode_submit_request(envelopes: bytes) -> bytes:
-    """Encodes concatenated envelopes as a SubmitRequest."""
     return _encode_bytes(1, envelopes)
 
 
@@ -99,7 +93,6 @@ def decode_submit_request(message: bytes) -> bytes:
 
 
 def encode_submit_response(response: SubmitResponse) -> bytes:
-    """Encodes a SubmitResponse in protobuf wire format."""
     encoded = _encode_bytes(1, response.outcomes)
     if response.results:
         encoded += _encode_bytes(2, response.results)

@@ -170,7 +170,6 @@ def _amounts(bill: Bill) -> tuple[int, int, int, int]:
 
 
 def _total(bills: _Bills, amount: Literal["total", "estimated"]) -> str:
-    """Formats the total or estimated amount of the bills, one sum per unit."""
     sums: dict[tuple[str, int], int] = {}
     for (_, unit), each in bills.items():
         sums[unit] = sums.get(unit, 0) + getattr(each, amount)

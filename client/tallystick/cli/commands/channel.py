@@ -122,7 +122,6 @@ def open_(
 def _opened(
     opened: Session, channel: Channel, path: Path, more: Sequence[tuple[str, str]]
 ) -> Report:
-    """Builds the report for a newly opened channel."""
     row = afterwards(lambda: opened.client.channels.get([channel.id])[0], None)
     deposit = channel.deposit if row is None else row.deposit
     written = opened.written_for(deposit, channel.payer_account)

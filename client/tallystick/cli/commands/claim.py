@@ -103,8 +103,6 @@ def waive(options: Options, claim: _Claim) -> None:
 
 
 def _side_of(claim: ClaimId, *, of_payer: bool) -> Owns:
-    """Returns a predicate that matches the keys of the claim's payer or payee."""
-
     def find(opened: Session, signer: Signer) -> ClaimRow | None:
         rows = opened.client.claims(signer.principal, signer=signer)
         return next((row for row in rows if row.claim == claim), None)

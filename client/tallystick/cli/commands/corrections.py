@@ -147,8 +147,6 @@ def reprice(
 
 @dataclass(frozen=True, slots=True)
 class _Repriced:
-    """The corrected amount, rate card, model and usage of a charge."""
-
     amount: int
     card: CardId
     model: NameId
@@ -296,7 +294,6 @@ def _state(row: DisputeRow, now_ns: int) -> str:
 
 
 def _side_of(cited: int, *, of_payee: bool) -> Owns:
-    """Returns a predicate that matches the keys of the cited record's payer or payee."""
     return lambda opened, signer: (
         cited_account(opened, cited, of_payee=of_payee, signer=signer) is not None
     )

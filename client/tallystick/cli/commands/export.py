@@ -141,8 +141,6 @@ def export(
 
 @dataclass(frozen=True, slots=True)
 class _Job:
-    """One export: the accounts, period and destination."""
-
     opened: Session
     kept: Projection
     accounts: list[AccountId]
@@ -234,7 +232,6 @@ class _Job:
         return False
 
     def why_no_charges(self) -> str:
-        """Explains why a FOCUS export has no rows."""
         postings = [posting for of in self._exported() for posting in of.postings]
         if not postings:
             return " Nothing was booked in this period."
@@ -253,7 +250,6 @@ class _Job:
 
 
 def _names(opened: Session, grants: Mapping[AccountId, str]) -> Names:
-    """Returns the display-name lookups for accounts, principals and registered names."""
     texts: dict[bytes, str] = {}
 
     def text(name: bytes) -> str:

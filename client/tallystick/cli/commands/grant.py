@@ -332,7 +332,6 @@ def _share(state: GrantState) -> Decimal:
 
 
 def _status(state: GrantState, now_ns: int) -> str:
-    """Returns the time left on an open grant, or the status of a closed one."""
     if not state.terms.is_open:
         return state.terms.status.name.lower().replace("_", " ")
     return age(state.terms.expires_at_ns - now_ns)

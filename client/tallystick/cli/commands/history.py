@@ -229,7 +229,6 @@ class RecordWriter:
     bills: Bills | None = None
 
     def table(self, records: Sequence[HistoryRecord]) -> Table:
-        """Returns a table with one row for each record and each effect."""
         if self.is_raw:
             return Table(
                 _RAW_COLUMNS, [row for each in records for row in _raw_rows(each, self.zone)]

@@ -92,7 +92,6 @@ class _Bound:
         return None
 
     def by_card(self, card: ListedCard) -> records.CardTerms:
-        """Builds the terms from a rate card, which resolves names to IDs."""
         return card.terms(
             card.model(self.model),
             tiers=self.tiers,
@@ -393,7 +392,6 @@ class _Charged:
         return cls(row, row.captured + beyond, claimed)
 
     def summary(self, opened: Session, *, final: bool) -> str:
-        """Describes the amount captured and the amount still held or owed."""
         account = self.row.payee_account
         written = opened.written_for(self.total, account)
         if self.claimed:
@@ -504,13 +502,11 @@ def _destination(opened: Session, row: HoldRow) -> records.Destination:
 
 
 def _claimed(opened: Session, row: HoldRow) -> int:
-    """Returns the amount of the claim that the hold created, or 0 if there is none."""
     claim = ClaimId(row.hold)
     return next((each.amount for each in opened.client.claims() if each.claim == claim), 0)
 
 
 def _side_of(hold: HoldId, *, of_payer: bool) -> Owns:
-    """Returns a predicate that matches the keys of the hold's payer or payee."""
     return side_of(
         lambda opened, signer: opened.client.holds.get([hold], signer=signer)[0], of_payer=of_payer
     )

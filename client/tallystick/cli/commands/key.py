@@ -364,7 +364,6 @@ def veto(
 
 
 def _state(row: KeyRow) -> str:
-    """Describes whether a key is active, expiring or revoked."""
     if row.status is KeyStatus.REVOKED:
         return f"revoked by record {row.revoked_at}"
     return f"until {moment(row.until_ns)}" if row.until_ns else "active"

@@ -180,7 +180,6 @@ def _settle_naming_blocker(opened: Session, unit: str, state: NettingState) -> R
 
 
 def _window(opened: Session, unit: UnitId, status: str, figures: tuple[int, int], does: str) -> str:
-    """Formats a netting window's status and its gross and net amounts."""
     gross, net = figures
     owed, moved = opened.written(gross, unit), opened.written(net, unit)
     return f"{status}, gross {owed}, {does} {moved} ({_ratio(net, gross)})"

@@ -214,8 +214,6 @@ def _amount_of(
 
 
 def _issuer(account: str, words: Sequence[str], unit: str) -> Owns:
-    """Returns a predicate that matches the keys of the unit's issuer."""
-
     def owns(opened: Session, signer: Signer) -> bool:
         typed = [opened.book.units[word].id for word in words if word in opened.book.units]
         noted = opened.noted_unit_of(opened.book.account(account))

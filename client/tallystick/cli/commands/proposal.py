@@ -180,7 +180,6 @@ def _node(opened: Session, record: Node) -> str:
 
 
 def _operator(opened: Session, principal: PrincipalId) -> str:
-    """Returns the display name of an operator or other principal."""
     genesis = opened.client.genesis
     for position, key in enumerate(() if genesis is None else genesis.operators):
         if operator_principal(opened.client.ledger_id, position) == principal:

@@ -179,7 +179,6 @@ class _Checked:
         )
 
     def facts(self, label: str, half: Half) -> list[tuple[str, str]]:
-        """Returns the report lines for one side of a cross-ledger payment."""
         names, sides = self.names, (half.debit_account, half.credit_account)
         amount = names.money(half.amount, names.unit_of(*sides))
         origin, endorsed = self.endorsement.checkpoint.origin, self.endorsement
@@ -298,7 +297,6 @@ def _read(file: Path) -> tuple[SignedReceipt, str]:
 
 
 def _phrase(receipt: SignedReceipt, names: Names) -> list[tuple[str, str]]:
-    """Returns report lines that describe a receipt's record, effects and accounts."""
     effects = receipt.decoded_effects()
     sides = [side for each in effects for side in (each.debit_account, each.credit_account)]
     try:

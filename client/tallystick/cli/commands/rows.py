@@ -64,7 +64,6 @@ def _key(row_type: type[Row], text: str) -> bytes | int:
 
 
 def _names(book: AddressBook) -> dict[str, str]:
-    """Maps the hex IDs in the address book to their names."""
     return {
         **{entry.id.hex(): name for name, entry in book.units.items()},
         **{entry.id.hex(): name for name, entry in book.accounts.items()},

@@ -167,7 +167,6 @@ def _find_record(opened: Session, number: SequenceNumber) -> tuple[EnvelopeInfo,
 
 
 def _bills(opened: Session, info: EnvelopeInfo) -> dict[int, str]:
-    """Returns a usage description for each displayed record, by record index."""
     heads = list(islice(Envelope.parse(info.envelope).heads(), _SHOWN))
     records = {head.index: afterwards(partial(decode, bytes(head.data)), None) for head in heads}
     bills = Bills(opened)

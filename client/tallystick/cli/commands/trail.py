@@ -162,7 +162,6 @@ class _Trail:
     error: TallystickError | None = None
 
     def data(self) -> dict[str, Any]:
-        """Returns the node's identity and log coverage, or its error, as JSON data."""
         if self.page is None:
             return {"address": self.address, "error": self.error and self.error.code}
         return {
@@ -173,7 +172,6 @@ class _Trail:
 
 
 def _ask(opened: Session, address: str, limit: int, wanted: dict[str, Any]) -> _Trail:
-    """Fetches up to `limit` audit log entries from one node."""
     found: list[AuditRead] = []
     try:
         # Fail fast if the node is down; the read itself would be retried for several seconds.
@@ -249,7 +247,6 @@ def _data(read: AuditRead) -> dict[str, Any]:
 
 
 def _with_names(text: str, book: AddressBook) -> str:
-    """Replaces the IDs in `text` with their names from the address book."""
     names = {entry.id.hex(): name for name, entry in book.accounts.items()}
     names |= {known.hex(): name for name, known in book.principals.items()}
     return _ID.sub(lambda found: names.get(found[0], found[0]), text)

@@ -18,8 +18,6 @@ _NEGATIVE: Final = re.compile(r"-[$]?[0-9]")
 
 
 class AmountCommand(TyperCommand):
-    """A command that reports a negative amount instead of an unknown option."""
-
     def parse_args(self, ctx: "Context", args: list[str]) -> list[str]:
         """Raises `InvalidArgument` for a negative amount, then parses the arguments."""
         for before, word in pairwise(["", *args]):

@@ -39,8 +39,6 @@ class Priced:
 
 @dataclass(frozen=True, slots=True)
 class Bills:
-    """Looks up and caches the pricing details needed to describe charges."""
-
     opened: Session
     _holds: dict[HoldId, tuple[CardId, NameId, TimestampNs]] = field(default_factory=dict)
     _cards: dict[tuple[CardId, NameId], ListedCard | None] = field(default_factory=dict)
@@ -83,7 +81,6 @@ class Bills:
                 self._holds[HoldId(entry.made)] = card, terms.model, entry.timestamp_ns
 
     def model(self, record: Record | Raw | None) -> NameId | None:
-        """Returns the model that a charge was for, or None if it is unknown."""
         if isinstance(record, Meter):
             return record.model
         terms = self._holds.get(record.hold) if isinstance(record, Capture) else None

@@ -32,11 +32,7 @@ def cited_account(
 ) -> AccountId | None:
     """Returns the signer's payer or payee account in a cited record, or None.
 
-    Args:
-        opened: The session, whose address book lists the accounts to search.
-        sequence: The sequence number of the payment.
-        of_payee: Whether to look for the payee's account instead of the payer's.
-        signer: The key to read with. Defaults to the client's.
+    Searches the accounts in the address book, reading with `signer` or else the client's key.
 
     Raises:
         AccessDenied: The key is not allowed to read accounts.
@@ -118,7 +114,6 @@ def find_earlier_use(
 
 
 def _own_accounts(opened: Session) -> list[AccountId]:
-    """Returns the signer's accounts, from both the address book and the ledger."""
     signer = opened.client.signer
     noted = _owned(opened, [entry.id for entry in opened.book.accounts.values()], signer)
     rows = islice(opened.client.rows(AccountRow, signer=signer), _MAX_SEARCHED_ACCOUNTS)
@@ -145,7 +140,6 @@ def record_of(
 
 
 def _side(record: Record | Raw, effects: Sequence[Effect], *, of_payee: bool) -> set[AccountId]:
-    """Returns the payer or payee accounts of a payment record."""
     paying = [effect for effect in effects if effect.cause in _PAYING]
     if paying:
         return {each.credit_account if of_payee else each.debit_account for each in paying}

@@ -26,11 +26,8 @@ TITLES: Final = (
 class Entry:
     """A top-level command's import path and help text.
 
-    Attributes:
-        place: The command's typer app, as `module:attribute`.
-        help: A one-line description.
-        extra: The package extra that the command requires, if any.
-        is_first: Whether the command is listed first in its panel.
+    `place` is its typer app, as `module:attribute`, and `extra` the package extra that it requires,
+    if any. `is_first` lists it first in its panel.
     """
 
     place: str

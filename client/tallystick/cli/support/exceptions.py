@@ -50,7 +50,6 @@ def _message(error: BaseException) -> str:
 
 
 def _as_hex(literal: re.Match[str]) -> str:
-    """Converts a matched Python bytes literal to hex."""
     with suppress(SyntaxError, ValueError):
         return bytes(ast.literal_eval(literal[0])).hex()
     return literal[0]

@@ -31,5 +31,4 @@ def duration(length_ns: int) -> str:
 
 
 def moment(at_ns: int) -> str:
-    """Formats a nanosecond timestamp in UTC, to the second."""
     return f"{format_instant(at_ns)} UTC"

@@ -8,7 +8,6 @@ from tallystick_ledger.genesis import Genesis
 
 
 def read_genesis(path: Path) -> Genesis:
-    """Reads a genesis file, raising `ConfigurationError` if it is missing or invalid."""
     try:
         return Genesis.decode(path.read_bytes())
     except OSError as error:

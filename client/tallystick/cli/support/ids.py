@@ -18,7 +18,6 @@ def id_of(what: str, text: str) -> bytes:
 
 
 def public_key(text: str) -> PublicKey:
-    """Parses a hex public key, raising `InvalidArgument` if it is malformed."""
     raw = bytes_of(text)
     if len(raw) != KEY_BYTES:
         raise InvalidArgument(

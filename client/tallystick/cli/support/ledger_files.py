@@ -24,13 +24,8 @@ def files_of(
 ) -> list[Path]:
     """Returns `paths` without the files that belong to another ledger in `among`.
 
-    Corrupt or unrelated files are kept, so that their parser reports them.
-
-    Args:
-        genesis: The ledger whose files are wanted.
-        among: All ledgers that the command was given.
-        paths: The files that the user passed.
-        origin_in: Reads a file's ledger origin. See `checkpoints.origin_of`.
+    Corrupt or unrelated files are kept, so that their parser reports them. `origin_in` reads a
+    file's ledger origin: see `checkpoints.origin_of`.
     """
     others = {origin_of(each) for each in among} - {origin_of(genesis)}
 

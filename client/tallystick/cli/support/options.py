@@ -94,8 +94,6 @@ AmountArgument: TypeAlias = Annotated[
 
 @dataclass(frozen=True)
 class Options:
-    """The `--profile`, `--key` and `--json` options, with helpers for output."""
-
     yes = False
     profile: ProfileOption = None
     key: KeyOption = None
@@ -114,7 +112,6 @@ class Options:
         return load_book(Path() if found is None else found.parent)
 
     def print(self, report: Report) -> None:
-        """Prints a report as text, or as JSON if `--json` was given."""
         report.print(as_json=self.as_json)
 
     def report(
@@ -124,7 +121,6 @@ class Options:
         facts: Sequence[tuple[str, str]] = (),
         table: Table | None = None,
     ) -> None:
-        """Builds and prints a report."""
         self.print(Report(data, summary, facts, table))
 
     def signed(
@@ -153,8 +149,6 @@ class Options:
 
 @dataclass(frozen=True)
 class AmountOptions(Options):
-    """The shared options plus `--yes`, for commands that accept an amount."""
-
     yes: YesOption = False
 
 
@@ -214,7 +208,6 @@ def session(
 
 
 def receipt_data(receipt: Receipt) -> dict[str, object]:
-    """Returns a receipt as JSON data."""
     return {
         "envelope_id": receipt.envelope_id.hex(),
         "sequence": receipt.sequence,
@@ -257,7 +250,6 @@ def _owners_key(opened: Session, owner: str | Owns, *, sends: bool) -> Signer | 
 
 
 def _signs_for(client: Client, signer: Signer) -> bool:
-    """Returns whether the client already signs with `signer`'s key."""
     with suppress(ConfigurationError):
         return client.signer.public_key == signer.public_key
     return False

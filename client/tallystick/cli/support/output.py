@@ -56,13 +56,9 @@ class CommandFailed(TallystickError):  # noqa: N818 - a public name
 class Table:
     """A table, printed formatted on a terminal and tab-separated otherwise.
 
-    Attributes:
-        columns: The headings. A trailing `>` marks a right-aligned numeric column.
-        rows: The cell text of each row.
-        title: A line shown above the table on a terminal.
-        note: A line shown below the table on a terminal.
-        explains_itself: Whether the rows are understandable without headings.
-        piped: Alternative rows to print when stdout is not a terminal.
+    A trailing `>` in a heading marks a right-aligned numeric column. A terminal shows `title` above
+    and `note` below; elsewhere `piped`, if set, replaces `rows`. `explains_itself` means that the
+    rows are understandable without headings.
     """
 
     columns: Sequence[str]
@@ -73,7 +69,6 @@ class Table:
     piped: Sequence[Sequence[str]] | None = None
 
     def print(self) -> None:
-        """Prints the table to stdout."""
         if not sys.stdout.isatty():
             self.print_lines()
             return
@@ -103,12 +98,8 @@ class Table:
 class Report:
     """A command's result, in both JSON and human-readable form.
 
-    Attributes:
-        data: The `--json` output. Amounts are strings and IDs are hex.
-        summary: The last line of human-readable output.
-        facts: Label and value pairs, printed above the summary.
-        table: A table printed above the facts.
-        tables: Additional tables.
+    `data` is the `--json` output, with amounts as strings and IDs as hex. People see the tables,
+    then the label and value pairs in `facts`, then `summary`.
     """
 
     data: dict[str, Any]
@@ -118,7 +109,6 @@ class Report:
     tables: Sequence[Table] = ()
 
     def print(self, *, as_json: bool) -> None:
-        """Prints the JSON data, or else the tables, facts and summary."""
         if as_json:
             print_json(self.data)
             return
@@ -144,7 +134,6 @@ def _say(text: str, indent: int = 0) -> None:
 
 
 def print_json(data: dict[str, Any]) -> None:
-    """Prints `data` as one line of JSON."""
     typer.echo(json.dumps(for_json(data)))
 
 
@@ -168,7 +157,6 @@ def steps_of(thing: object, names: str) -> dict[str, str]:
 
 
 def exit_code_of(error: TallystickError) -> int:
-    """Returns the process exit code for an error."""
     return next((code for kind, code in _EXIT_CODES if isinstance(error, kind)), 1)
 
 
@@ -182,7 +170,6 @@ def print_error(error: TallystickError) -> None:
 
 
 def describe(error: TallystickError) -> dict[str, Any]:
-    """Returns an error as JSON data."""
     described: dict[str, Any] = {
         "code": error.code,
         "message": error.details,

@@ -85,7 +85,6 @@ def period_of(start: str, end: str, zone: str) -> Period:
 
 
 def owner_of(accounts: list[str] | None, principal: str) -> str | Owns | None:
-    """Returns the signing key selector for `--account` or `--principal`."""
     if accounts or not principal:
         return accounts[0] if accounts else None
     return lambda opened, signer: signer.principal == opened.book.principal(principal)
@@ -155,7 +154,6 @@ def _given_by(opened: Session, principal: PrincipalId) -> list[GrantState]:
 def names_of_grants(
     opened: Session, kept: Projection, accounts: Iterable[AccountId]
 ) -> dict[AccountId, str]:
-    """Returns display names for the grant accounts related to `accounts`."""
     found = {}
     followed = [state for each in accounts if (state := kept.followed(each)) is not None]
     for state in followed:

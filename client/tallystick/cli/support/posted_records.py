@@ -28,10 +28,7 @@ _U = TypeVar("_U")
 class Posted:
     """A record and its effects, as read back from the ledger.
 
-    Attributes:
-        record: The record, or None if it could not be read.
-        effects: The postings that the ledger computed for the record.
-        is_alone: Whether it is the only record in its envelope.
+    `record` is None if it could not be read. `is_alone` means it is its envelope's only record.
     """
 
     record: Record | Raw | None

@@ -104,7 +104,6 @@ def _unknown_field(book: PriceCatalog, error: Unpriced) -> str:
 
 
 def _meter_of(item: Item) -> Meter | None:
-    """Returns the meter that an import report item refers to, if any."""
     what = item.what.partition(" ")[0]
     field = classify(what, "")
     return field.meter if isinstance(field, Field) else meter_of(what)

@@ -127,12 +127,7 @@ def _name(what: str, text: str) -> NameId:
 
 @dataclass(frozen=True, slots=True)
 class ResponseOptions:
-    """Options for reading usage from a provider's API response.
-
-    Attributes:
-        nulls_are_none: `--null-details-are-none`.
-        free: `--free`.
-    """
+    """The `--null-details-are-none` and `--free` options for reading a provider's response."""
 
     nulls_are_none: bool = False
     free: Sequence[str] = ()
@@ -158,7 +153,6 @@ def read_used(
 
 
 def notes_of(reading: Reading | None) -> list[tuple[str, str]]:
-    """Returns a parsed response's warnings as report lines."""
     return [] if reading is None else [("note", note) for note in reading.notes]
 
 
@@ -274,7 +268,6 @@ def _parse_single_response(text: str) -> dict[str, Any]:
 
 
 def _object(line: str) -> dict[str, Any] | None:
-    """Parses a line as a JSON object, or returns None."""
     try:
         value = json.loads(line) if line.startswith("{") else None
     except (ValueError, RecursionError):

@@ -216,11 +216,7 @@ class Names:
 class Phrase:
     """A description of a record or effect: verb, amount, parties and details.
 
-    Attributes:
-        what: The verb, such as `paid`.
-        amount: The amount, such as `-12.50 USD`, or "".
-        whom: The counterparty or both parties, or "".
-        more: Additional details.
+    For example, `what` is `paid` and `amount` is `-12.50 USD`. `amount` and `whom` may be "".
     """
 
     what: str
@@ -269,7 +265,6 @@ def record_phrase_to(account: AccountId, record: Record | Raw, names: Names) -> 
 
 
 def effect_phrase(effect: Effect, names: Names) -> Phrase:
-    """Describes an effect, naming both of its accounts."""
     debit, credit = effect.debit_account, effect.credit_account
     amount = names.money(effect.amount, names.unit_of(debit, credit))
     return Phrase(EFFECTS[effect.cause][0], amount, _from_to(debit, credit, names))
@@ -291,7 +286,6 @@ def grounds(record: Record | Raw | None, names: Names) -> str:
 
 
 def is_estimate(record: Record | Raw | None) -> bool:
-    """Returns whether a record is a charge for estimated usage."""
     return isinstance(record, Capture | Meter) and record.source.is_estimate
 
 
@@ -315,12 +309,10 @@ def said(kind: Kind, *, is_payee: bool = False) -> str:
 
 
 def record_accounts(record: Record | Raw) -> list[AccountId]:
-    """Returns the debit and credit accounts that a record names."""
     return [] if isinstance(record, Raw) else [each for each in _sides(record) if each is not None]
 
 
 def _sides(record: Record) -> tuple[AccountId | None, AccountId | None]:
-    """Returns a record's debit and credit accounts, each None if absent."""
     debit, credit = (
         next((getattr(record, name) for name in names if hasattr(record, name)), None)
         for names in (_DEBIT, _CREDIT)
@@ -341,7 +333,6 @@ def _from_to(debit: AccountId | None, credit: AccountId | None, names: Names) ->
 
 
 def _more(record: Record, names: Names) -> Iterator[str]:
-    """Yields a record's remaining details, such as its IDs and reference."""
     account = getattr(record, "account", None)
     if account and any(account):
         yield names.account(account)
@@ -360,7 +351,6 @@ def _more(record: Record, names: Names) -> Iterator[str]:
 
 
 def _abroad(record: Record | Raw | None, names: Names) -> Iterator[str]:
-    """Yields a description of the record's cross-ledger destination, if any."""
     if isinstance(record, Reserve) and record.destination is not None:
         yield f"to pay {names.destination(record.destination)}"
     if isinstance(record, Capture) and record.destination is not None:

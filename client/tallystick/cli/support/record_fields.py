@@ -23,12 +23,10 @@ _WIDE: Final = frozenset(
 
 
 def plain_effect(effect: Effect) -> dict[str, Any]:
-    """Returns an effect's cause and fields as JSON data."""
     return {"cause": effect.cause.name} | plain_fields(effect)
 
 
 def plain_fields(record: object) -> dict[str, Any]:
-    """Returns the fields of a record or other dataclass as JSON data."""
     if not is_dataclass(record) or isinstance(record, type):
         return {}
     return _fields({name: value for name, value in asdict(record).items() if name != "cause"})

@@ -37,8 +37,6 @@ TwoSided: TypeAlias = HoldRow | ChannelRow | ClaimRow
 
 @dataclass(frozen=True, slots=True)
 class Measure:
-    """A unit's symbol and number of decimal places."""
-
     symbol: str
     exponent: int
 
@@ -47,11 +45,7 @@ class Measure:
 class Session:
     """A client together with the profile's address book and directory.
 
-    Attributes:
-        client: The SDK client.
-        book: The address book.
-        directory: The profile's directory.
-        asks: Whether confirmation prompts are enabled, as for an amount without a unit.
+    `asks` enables confirmation prompts, as for an amount without a unit.
     """
 
     client: Client
@@ -73,10 +67,8 @@ class Session:
     def amount_in(self, words: Sequence[str], unit: UnitId | None, holder: str) -> ParsedAmount:
         """Parses an amount and checks that it is in `unit`, if the unit is known.
 
-        Args:
-            words: The amount as typed.
-            unit: The expected unit. If None, the amount must have a symbol or be in minor units.
-            holder: The start of the unit mismatch message, such as "The account shop holds".
+        If `unit` is None, the amount must have a symbol or be in minor units. `holder` starts the
+        unit mismatch message, such as "The account shop holds".
 
         Raises:
             InvalidArgument: The amount is invalid or in a different unit.
@@ -113,13 +105,9 @@ class Session:
     def amount_beside(
         self, option: str, text: str, amount: ParsedAmount, account: AccountId
     ) -> ParsedAmount:
-        """Parses an option's amount, which defaults to the unit of the main amount.
+        """Parses the value of an option such as `--cap`, in the unit of `account`.
 
-        Args:
-            option: The option's name, such as `--cap`.
-            text: The option's value.
-            amount: The parsed AMOUNT argument.
-            account: The account whose unit is expected.
+        The unit defaults to that of `amount`, the parsed AMOUNT argument.
 
         Raises:
             InvalidArgument: The value is invalid or in a different unit. Also raised if it has no
@@ -149,7 +137,6 @@ class Session:
         return self._units[account]
 
     def noted_unit_of(self, account: AccountId) -> UnitId | None:
-        """Returns an account's unit according to the address book, or None."""
         entry = self.book.accounts.get(self.book.account_name(account))
         unit = None if entry is None else self.book.units.get(entry.unit)
         return None if unit is None else unit.id
@@ -216,7 +203,6 @@ def owns_account(opened: Session, signer: Signer, account: AccountId) -> bool:
 
 
 def owner_of(account: AccountId) -> Owns:
-    """Returns a predicate that matches the keys of an account's owner."""
     return lambda opened, signer: owns_account(opened, signer, account)
 
 

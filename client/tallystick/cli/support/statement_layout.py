@@ -41,11 +41,7 @@ _TO_THE_MINUTE: Final = "%Y-%m-%d %H:%M"
 class Sheet:
     """Formats one account's statement for display on a terminal.
 
-    Attributes:
-        made: The statement.
-        names: Display names of accounts.
-        texts: Display names of models and meters, by ID.
-        zone: The time zone of the period.
+    `texts` holds the display names of models and meters, by ID.
     """
 
     made: Statement

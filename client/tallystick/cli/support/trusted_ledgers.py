@@ -29,12 +29,7 @@ from tallystick_ledger.records import Destination
 
 
 class TrustedLedgers:
-    """The ledgers trusted through `--genesis`, the profile or the address book.
-
-    Attributes:
-        directory: The profile's directory.
-        given: The ledgers given with `--genesis`.
-    """
+    """The ledgers trusted through `--genesis` (`given`), the profile or the address book."""
 
     def __init__(self, genesis: Sequence[Path], profile: Path | None) -> None:
         """Loads the given genesis files and those that the profile knows.
@@ -104,7 +99,6 @@ class TrustedLedgers:
         return "" if genesis == self._own else next(named, "")
 
     def names(self, genesis: Genesis) -> Names:
-        """Returns the display names for a ledger's accounts and units."""
         known = RemoteAddressBook(self.directory)
         if not self.name(genesis) and self._own in (None, genesis):
             agents = known.agents().items()

@@ -82,14 +82,13 @@ def read_usage(
 ) -> Reading:
     """Extracts the usage, model, tier and region from a provider's API response.
 
-    Args:
-        body: The JSON response, or an OpenTelemetry span or its attributes. Batch result lines and
-            `response.done` events are unwrapped. For a stream, pass the result of `join_events`.
-        dialect: The response format. Detected automatically by default.
-        null_details_are_none: Whether to treat a null details object as absent. Some servers, such
-            as vLLM, send null when they do not break down tokens.
-        free: Fields to ignore because they cost nothing, such as `usage.queue_time`. `[]` matches
-            any list index.
+    `body` is the JSON response, an OpenTelemetry span or its attributes, or for a stream the result
+    of `join_events`. Batch result lines and `response.done` events are unwrapped. `dialect` is
+    detected by default.
+
+    `null_details_are_none` treats a null details object as absent: some servers, such as vLLM, send
+    null when they do not break down tokens. `free` lists fields to ignore because they cost
+    nothing, such as `usage.queue_time`, where `[]` matches any list index.
 
     Raises:
         UsageRefused: The usage is ambiguous, or has an unknown field that may be billable (see

@@ -40,7 +40,6 @@ _ON_TOP: Final = frozenset({"compaction", "advisor_message"})
 
 
 def read(body: Counts) -> Reading:
-    """Extracts the usage from an Anthropic message."""
     usage = body.root("usage").with_nulls_absent()
     _refuse_foreign(usage)
     _refuse_credit(usage)

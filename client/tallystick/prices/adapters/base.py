@@ -32,8 +32,6 @@ _TIERS: Final = {
 
 
 class Dialect(Enum):
-    """A provider's response format."""
-
     OPENAI_CHAT = "openai-chat"
     OPENAI_RESPONSES = "openai-responses"
     OPENAI_EMBEDDINGS = "openai-embeddings"
@@ -81,12 +79,8 @@ class Null(Enum):
 class Read:
     """Tracks which fields of a response have been read, and which are declared free.
 
-    All `Counts` of one response share an instance.
-
-    Attributes:
-        paths: The fields that were read, such as `usage.prompt_tokens`.
-        nulls: The null fields that were treated as absent at the caller's request.
-        free: The fields that the caller declared free. `[]` matches any list index.
+    All `Counts` of one response share an instance. Paths look like `usage.prompt_tokens`, and in
+    `free`, `[]` matches any list index. `nulls` were treated as absent at the caller's request.
     """
 
     paths: set[str] = field(default_factory=set)
@@ -94,7 +88,6 @@ class Read:
     free: frozenset[str] = frozenset()
 
     def is_free(self, path: str) -> bool:
-        """Returns whether the caller declared the field, or a parent of it, to be free."""
         plain = _INDEX.sub("[]", path)
         return any(
             each == name or each.startswith((f"{name}.", f"{name}["))
@@ -133,7 +126,6 @@ class Counts:
         return self._made(self._values, self._path, null=Null.ABSENT)
 
     def with_snake_names(self) -> "Counts":
-        """Returns a view that converts camelCase keys to snake_case before lookup."""
         return self._made(self._values, self._path, has_snake_names=True)
 
     def where(self, key: str) -> str:

@@ -20,7 +20,6 @@ _LIFETIMES: Final = {"5m": Meter.CACHE_WRITE_5M, "1h": Meter.CACHE_WRITE_1H}
 
 
 def read(body: Counts) -> Reading:
-    """Extracts the usage from a Bedrock Converse response."""
     usage = body.root("usage")
     given = usage.needed("inputTokens", UsageReason.NO_INPUT_COUNT)
     made = usage.needed("outputTokens", UsageReason.NO_OUTPUT_COUNT)

@@ -13,7 +13,6 @@ from tallystick.prices.usage import Usage
 
 
 def read(body: Counts) -> Reading:
-    """Extracts the billed units from a Cohere chat, rerank or embed response."""
     usage = body.root("usage" if body.has("usage") else "meta")
     billed = usage.inner("billed_units")
     for key in ("input_tokens", "output_tokens"):

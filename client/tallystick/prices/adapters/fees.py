@@ -202,7 +202,6 @@ def of_gemini(body: Counts, usage: Counts, model: str, tool_tokens: int) -> dict
 
 
 def _billed_calls(usage: Counts) -> dict[Meter, int]:
-    """Returns the counts in Gemini's `billedToolCalls`, by meter."""
     found: dict[Meter, int] = {}
     for each in usage.objects("billedToolCalls"):
         tool = each.text("tool").rpartition(".")[2].upper()

@@ -52,7 +52,6 @@ _OUTPUT: Final = {
 
 
 def read(body: Counts) -> Reading:
-    """Extracts the usage from a Gemini response."""
     if body.has("usage_metadata") and not body.has("usageMetadata"):
         body = body.with_snake_names()
     usage = body.root("usageMetadata").with_nulls_absent()

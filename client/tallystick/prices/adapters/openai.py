@@ -63,7 +63,6 @@ _HIDDEN_OUTPUT: Final = frozenset({Meter.REASONING, *_OUTPUT.values()})
 
 
 def read_chat(body: Counts) -> Reading:
-    """Extracts the usage from a Chat Completions response."""
     usage = body.root("usage")
     given = usage.needed("prompt_tokens", UsageReason.NO_INPUT_COUNT)
     made = usage.count("completion_tokens")
@@ -123,7 +122,6 @@ def read_embeddings(body: Counts) -> Reading:
 
 
 def read_duration(body: Counts) -> Reading:
-    """Extracts the usage from a transcription that is billed by duration."""
     usage = body.root("usage")
     usage.text("type")
     seconds = usage.needed("seconds", UsageReason.NO_INPUT_COUNT)

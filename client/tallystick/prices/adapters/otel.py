@@ -66,7 +66,6 @@ def attributes_of(body: Mapping[str, object]) -> Mapping[str, object] | None:
 
 
 def read(attributes: Counts) -> Reading:
-    """Extracts the usage from OpenTelemetry GenAI attributes."""
     given = _needed(attributes, _GIVEN, UsageReason.NO_INPUT_COUNT)
     made = _needed(attributes, _MADE, UsageReason.NO_OUTPUT_COUNT)
     cached = agreed(*_named(attributes, _CACHED))

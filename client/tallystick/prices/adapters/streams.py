@@ -18,14 +18,10 @@ _COUNTS: Final = ("usage", "usageMetadata", "usage_metadata")
 
 
 def join_events(events: Iterable[Event]) -> Mapping[str, object] | None:
-    """Merges the events of a stream into one response that `read_usage` accepts.
+    """Merges all events of a stream, in order, into one response that `read_usage` accepts.
 
-    Args:
-        events: The JSON objects of all events, in order.
-
-    Returns:
-        The response, or None if no event has counts, the final event is missing, or the events
-        belong to several responses.
+    Returns None if no event has counts, the final event is missing, or the events belong to several
+    responses.
     """
     listed = list(events)
     starts = [each.get("message") for each in listed if each.get("type") == "message_start"]
@@ -40,7 +36,6 @@ def join_events(events: Iterable[Event]) -> Mapping[str, object] | None:
 
 
 def has_counts(event: Event) -> bool:
-    """Returns whether a stream event carries usage counts."""
     response = event.get("response")
     places = (event, response if isinstance(response, Mapping) else {})
     return any(place.get(key) for place in places for key in _COUNTS)

@@ -207,12 +207,10 @@ impl State {
         self.terms.rows().filter(|row| row.mandate != ZERO_ID)
     }
 
-    /// Returns the number of holds that were placed under a mandate.
     pub fn mandated_count(&self) -> usize {
         self.mandated_terms().count()
     }
 
-    /// Writes a row for each hold that was placed under a mandate.
     pub fn write_mandated_holds(&self, sink: &mut impl FnMut(&[u8])) {
         let mut rows: Vec<_> = self.mandated_terms().collect();
         rows.sort_unstable_by_key(|row| row.hold);

@@ -218,7 +218,6 @@ impl State {
         Ok(())
     }
 
-    /// Returns the number of keys that have a lineage row.
     pub fn line_count(&self) -> usize {
         self.keys.rows().filter(|key| key.has_lineage()).count()
     }

@@ -4,7 +4,6 @@ use crate::format::{account_flag, Id16, RowError};
 use crate::kernel::rows::Slot;
 use crate::kernel::state::State;
 
-/// Size of the prefix before each row: table number, padding and length.
 pub const ROW_PREFIX_BYTES: usize = 8;
 
 pub type Decoded = Result<(), RowError>;

@@ -31,7 +31,6 @@ const HASH_BYTES: usize = 32;
 /// Size of the snapshot header, up to the Merkle frontier.
 const FIXED_BYTES: usize = 56;
 
-/// The reason why a snapshot is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct CheckpointError(pub String);

@@ -57,7 +57,6 @@ impl Kernel {
         self.state.gather.take(self.state.next_sequence)
     }
 
-    /// Returns the account ID for each slot.
     pub fn account_ids(&self, slots: &[Slot]) -> Vec<Id16> {
         let id_of = |&slot: &Slot| self.state.accounts.get(slot).id;
         slots.iter().map(id_of).collect()

@@ -8,7 +8,6 @@ use crate::kernel::rules::kernel::Kernel;
 /// A deferred unit's rows (tables 26 to 29) and totals, as visible to one reader.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub struct NettingView {
-    /// The deferred unit's row.
     pub unit: Vec<u8>,
     pub windows: Vec<u8>,
     pub members: Vec<u8>,

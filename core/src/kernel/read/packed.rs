@@ -5,13 +5,9 @@
 use crate::format::limits::RESULT_BYTES;
 use crate::kernel::rules::apply::{Applied, EnvelopeOutcome};
 
-/// Size of one entry of [`Applied::envelope_entries`].
 pub const ENVELOPE_ENTRY_BYTES: usize = 48;
-/// Size of one entry of [`Applied::outcomes`].
 pub const OUTCOME_BYTES: usize = 32;
-/// Size of one entry of [`Applied::ids`].
 pub const ID_ENTRY_BYTES: usize = 40;
-/// Size of one entry of [`Applied::subtrees`].
 pub const SUBTREE_ENTRY_BYTES: usize = 41;
 
 impl Applied {

@@ -14,7 +14,6 @@ use crate::kernel::rules::kernel::Kernel;
 pub struct KernelStatus {
     pub next_sequence: u64,
     pub min_next_timestamp_ns: u64,
-    /// Version of the rules currently in force.
     pub rules_version: u16,
     /// Rules version in the last block's header.
     ///
@@ -35,7 +34,6 @@ pub struct KernelStatus {
     pub references: usize,
     /// How long the ledger remembers an idempotency key that is used now.
     pub reference_window_ns: u64,
-    /// Number of operators that must approve a proposal.
     pub operator_quorum: usize,
     /// Time of the next hold, grant, channel or key recovery deadline, or 0 if none.
     pub next_expiry_ns: u64,
@@ -102,7 +100,6 @@ impl Kernel {
             .collect()
     }
 
-    /// Returns the hash of all state rows.
     pub fn state_digest(&self) -> Hash32 {
         self.state.digest(&self.genesis.ledger_id)
     }

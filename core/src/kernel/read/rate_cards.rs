@@ -4,7 +4,6 @@ use crate::format::Id16;
 use crate::kernel::rows::Card;
 use crate::kernel::rules::kernel::Kernel;
 
-/// Filters for listing rate cards.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct CardList {
     /// Include only this principal's drafts. `None` includes all drafts.

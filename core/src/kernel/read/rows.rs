@@ -30,7 +30,6 @@ pub struct List {
     pub id: Id16,
 }
 
-/// One page of a list of rows.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub struct Page {
     pub rows: Vec<u8>,
@@ -51,7 +50,6 @@ const LISTED: [u16; 6] = [
 type Keys<'a> = Box<dyn Iterator<Item = Vec<u8>> + 'a>;
 
 impl Sight {
-    /// Unrestricted read access.
     pub const ALL: Self = Self {
         principal: None,
         in_part: false,
@@ -335,7 +333,6 @@ fn relation_key(key: &[u8]) -> RelationKey {
     [0, 16, 32].map(|start| id16_at(key, start))
 }
 
-/// Decodes a limit's key, or returns `None` if it is invalid.
 fn limit_key(key: &[u8]) -> Option<LimitKey> {
     let (head, unit) = key.split_at_checked(40)?;
     Some(LimitKey {

@@ -28,7 +28,6 @@ pub struct CardLife {
     pub is_published: bool,
 }
 
-/// A provider's rate card.
 #[derive(Debug, Clone)]
 pub struct Card {
     pub id: Id16,
@@ -60,7 +59,6 @@ pub struct Window {
     pub weekdays: u8,
 }
 
-/// One price in a rate card.
 #[derive(Debug, Clone, Copy)]
 pub struct PriceLine {
     pub id: Id16,

@@ -31,7 +31,6 @@ impl Claim {
         self.amount.checked_sub(self.paid)?.checked_sub(self.waived)
     }
 
-    /// Returns the outstanding amount.
     pub fn rest(&self) -> u128 {
         self.checked_rest()
             .unwrap_or_else(|| broken("claim's paid and waived amounts exceed its total"))

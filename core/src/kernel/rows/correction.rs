@@ -22,10 +22,8 @@ pub struct Correction {
     pub corrected: u128,
 }
 
-/// A payer's dispute of a payment.
 #[derive(Debug, Clone, Copy)]
 pub struct Dispute {
-    /// The disputed payment.
     pub cited: Citation,
     pub disputed: u128,
     /// The part of the disputed amount that the payee accepted.

@@ -311,7 +311,6 @@ fn cut(
 }
 
 impl Pairs {
-    /// Returns how much `debtor` owes `creditor`.
     #[inline]
     pub fn get(&self, debtor: Place, creditor: Place) -> u128 {
         row_of(&self.debts, debtor).map_or(0, |row| row.get(creditor))
@@ -409,7 +408,6 @@ impl Pairs {
         }
     }
 
-    /// Adds all debts of `other`.
     pub fn add(&mut self, other: Self) {
         add(&mut self.debts, other.debts);
         add(&mut self.dues, other.dues);

@@ -105,7 +105,6 @@ impl<R: Remembered> Window<R> {
         self.shards[shard_of(hash)].insert_unique(widen(hash), entry, |e| widen(e.hash));
     }
 
-    /// Removes and returns the oldest row.
     pub fn pop_front(&mut self) -> Option<R> {
         let position = self.forgotten as u32;
         let row = self.rows.pop_front()?;

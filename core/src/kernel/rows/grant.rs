@@ -57,17 +57,14 @@ pub struct Grant {
     pub life: GrantLife,
 }
 
-/// The part of a hold that one grant funds.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Share {
-    /// The grant's account.
     pub account: Slot,
     /// The amount reserved in the grant's account.
     pub maximum: u128,
     pub paid: u128,
 }
 
-/// The grant-funded shares of one hold.
 #[derive(Debug, Clone, Copy)]
 pub struct Shares {
     pub hold: Id16,

@@ -67,7 +67,6 @@ impl Roll {
         ids
     }
 
-    /// Returns all entries, sorted.
     pub fn sorted(&self) -> Vec<Entry> {
         let parts = self.parts.iter().flatten();
         let mut all: Vec<_> = parts.chain(&self.newest).copied().collect();

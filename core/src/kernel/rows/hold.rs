@@ -18,7 +18,6 @@ pub struct Hold {
     pub status: HoldStatus,
     /// 0 while the hold is open.
     pub ended_at_ns: u64,
-    /// Log time at which the hold was placed.
     pub created_at_ns: u64,
     /// Slot of the pricing terms, or `Slot::MAX` for a flat hold.
     pub terms: Slot,
@@ -56,7 +55,6 @@ pub struct Channel {
 /// The fields shared by holds and channels, both of which reserve funds.
 #[derive(Debug, Clone, Copy)]
 pub struct Pin {
-    /// ID of the hold or channel.
     pub id: Id16,
     pub payer: Slot,
     pub payee: Slot,

@@ -71,7 +71,6 @@ impl LimitKey {
 }
 
 impl Limit {
-    /// Returns whether the limit's current window has ended by time `t`.
     #[inline]
     pub fn is_over_at(&self, t: u64) -> bool {
         self.ends_at_ns != 0 && self.ends_at_ns <= t
@@ -107,7 +106,6 @@ pub fn pair(first: Id16, second: Id16) -> Key32 {
     subject
 }
 
-/// Decodes a sequence of time zone transitions.
 pub fn transitions_of(bytes: &[u8]) -> Vec<(u64, u32)> {
     let pairs = bytes.chunks_exact(TRANSITION_BYTES);
     pairs
@@ -115,7 +113,6 @@ pub fn transitions_of(bytes: &[u8]) -> Vec<(u64, u32)> {
         .collect()
 }
 
-/// Derives a time zone's ID from its name.
 pub fn zone_id(ledger_id: &Hash32, name: &[u8; 32]) -> Id16 {
     id16_at(
         &sha256(&[ZONE_PREFIX, &ledger_id[..], &name[..]].concat()),

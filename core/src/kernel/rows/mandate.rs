@@ -7,7 +7,6 @@ use crate::format::Id16;
 #[derive(Debug, Clone, Copy)]
 pub struct Mandate {
     pub id: Id16,
-    /// The account to be charged.
     pub payer: Slot,
     /// The principal that may charge.
     pub payee: Slot,

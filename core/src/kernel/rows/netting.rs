@@ -24,7 +24,6 @@ pub struct Member {
     /// Maximum net debit, from the member's last JOIN. 0 once the member has failed.
     pub maximum: u128,
     pub has_failed: bool,
-    /// The member's index in the debt matrix. Not serialized.
     pub place: Place,
 }
 
@@ -32,7 +31,6 @@ pub struct Member {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Position {
     pub account: Slot,
-    /// The member's index in the debt matrix.
     pub place: Place,
     pub owes: u128,
     pub due: u128,
@@ -56,7 +54,6 @@ pub struct ClosedWindow {
     pub positions_hash: OnceLock<Hash32>,
 }
 
-/// The totals of a settled netting window.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SettledWindow {
     pub number: u64,
@@ -84,7 +81,6 @@ pub struct Netting {
     pub waiting: Waiting,
 }
 
-/// Selects the open or the closed netting window.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Side {
     Open,
@@ -177,7 +173,6 @@ impl Netting {
             .any(|pairs| pairs.sides_of(place) != (0, 0))
     }
 
-    /// Returns the account at a debt matrix index.
     pub fn account_at(&self, place: Place) -> Slot {
         self.accounts[usize::from(place)]
     }

@@ -32,7 +32,6 @@ pub struct Principal {
     pub list_count: u32,
     /// Number of relations declared as registrar.
     pub relation_count: u32,
-    /// Number of spending limits.
     pub limit_count: u32,
     /// Number of limit marks made by its holds and channels.
     pub mark_count: u32,
@@ -44,7 +43,6 @@ pub struct Principal {
     pub exchange_count: u32,
 }
 
-/// A registered public key.
 #[derive(Debug, Clone, Copy)]
 pub struct Key {
     pub key: Key32,
@@ -86,7 +84,6 @@ keyed!(Key, key: Key32);
 keyed!(Name, id: Id16);
 
 impl Key {
-    /// Returns whether the key is neither revoked nor expired at time `t`.
     #[inline]
     pub fn is_active(&self, t: u64) -> bool {
         !self.revoked && (self.until_ns == 0 || self.until_ns > t)

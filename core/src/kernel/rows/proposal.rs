@@ -9,7 +9,6 @@ use crate::format::Hash32;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Order {
     pub timestamp_ns: u64,
-    /// Hash of the proposed record.
     pub digest: Hash32,
     /// The operators that have signed so far, in signing order.
     pub signers: Vec<Slot>,

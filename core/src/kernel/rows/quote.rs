@@ -4,10 +4,8 @@ use super::card::Place;
 use super::table::{keyed, Row, Slot};
 use crate::format::{id16_at, u128_at, Id16, Key32};
 
-/// Size of one encoded quote line.
 pub const LINE_BYTES: usize = 80;
 
-/// One price in a quote.
 #[derive(Debug, Clone, Copy)]
 pub struct QuoteLine {
     /// (model, meter, tier, region). A zero tier or region matches any.
@@ -19,7 +17,6 @@ pub struct QuoteLine {
 #[derive(Debug, Clone)]
 pub struct Quote {
     pub id: Id16,
-    /// The principal that signed the quote.
     pub provider: Slot,
     /// The principal that may use the quote.
     pub beneficiary: Slot,
@@ -38,7 +35,6 @@ pub struct Quote {
 #[derive(Debug, Clone, Copy)]
 pub struct Exchange {
     pub id: Id16,
-    /// The principal that signed the quote.
     pub maker: Slot,
     pub cap: u128,
     /// The part of `cap` that has been used.
@@ -60,7 +56,6 @@ impl Quote {
     }
 }
 
-/// Decodes one quote line.
 pub fn line_of(bytes: &[u8]) -> QuoteLine {
     let name = |number: usize| id16_at(bytes, 16 * number);
     QuoteLine {

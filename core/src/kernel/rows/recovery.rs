@@ -10,7 +10,6 @@ use crate::format::{Id16, Key32};
 #[derive(Debug, Clone, Copy)]
 pub struct Recovery {
     pub principal: Slot,
-    /// The new owner key.
     pub key: Key32,
     /// The recovery key that started the recovery.
     pub recovery_key: Slot,
@@ -24,14 +23,12 @@ pub struct Recovery {
 pub struct Recoveries {
     /// Recoveries by principal ID.
     pub rows: BTreeMap<Id16, Recovery>,
-    /// Principal IDs by new key.
     pub by_key: BTreeMap<Key32, Id16>,
     /// Recoveries by the time at which they take effect.
     pub due: Schedule,
 }
 
 impl Recoveries {
-    /// Returns a copy without the indexes, for a snapshot.
     pub fn rows_only(&self) -> Self {
         Self {
             rows: self.rows.clone(),

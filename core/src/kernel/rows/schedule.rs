@@ -28,18 +28,15 @@ impl Schedule {
         self.rows.len()
     }
 
-    /// Returns the earliest deadline, or [`NEVER`] if the schedule is empty.
     #[inline]
     pub fn next_ns(&self) -> u64 {
         self.next_ns
     }
 
-    /// Returns the slot with the earliest deadline.
     pub fn first(&self) -> Option<Slot> {
         self.rows.first_key_value().map(|(_, &slot)| slot)
     }
 
-    /// Returns the latest deadline.
     pub fn last_ns(&self) -> Option<u64> {
         let last = self.rows.last_key_value();
         last.map(|((moment_ns, _), _)| *moment_ns)

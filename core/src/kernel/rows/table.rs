@@ -59,7 +59,6 @@ impl TableKey for Key32 {
     }
 }
 
-/// A row that contains its own key.
 pub trait Row: Clone {
     type Key: TableKey;
 
@@ -81,7 +80,6 @@ macro_rules! keyed {
 }
 pub(super) use keyed;
 
-/// Rows that can be accessed by slot or by key.
 #[derive(Clone)]
 pub struct Table<R: Row> {
     /// Row storage. Unused slots in the last chunk hold a copy of an arbitrary row.
@@ -135,7 +133,6 @@ impl<R: Row> Table<R> {
         &mut Arc::make_mut(&mut self.chunks[slot / CHUNK_ROWS])[slot % CHUNK_ROWS]
     }
 
-    /// Inserts a row whose key is not in the table yet, and returns its slot.
     pub fn insert(&mut self, row: R) -> Slot {
         let hash = row.key().hash_with(&self.hasher);
         let slot = match self.free.pop() {

@@ -22,7 +22,6 @@ use crate::verify::InForce;
 #[error("{0}")]
 pub struct BlockError(pub String);
 
-/// The outcome of one envelope in an applied block.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EnvelopeOutcome {
     pub first_sequence: u64,
@@ -44,7 +43,6 @@ pub struct EnvelopeOutcome {
     pub leaf_hash: Hash32,
 }
 
-/// The results of applying one block.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Applied {
     pub first_sequence: u64,
@@ -67,7 +65,6 @@ pub struct Applied {
     pub has_new_nodes: bool,
 }
 
-/// Inputs that are prepared before a block is applied.
 struct Given<'a> {
     vouchers: &'a CheckedVouchers,
     citations: &'a Citations,

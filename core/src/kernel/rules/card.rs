@@ -16,7 +16,6 @@ use crate::tree::LeafStack;
 
 const _: () = assert!(MAX_PERMITTED <= MAX_LENGTH_METERS);
 
-/// Executes CARD, which creates a draft rate card.
 pub fn card(state: &mut State, input: &Input<'_>) -> Outcome {
     let records::Card {
         meter_count,
@@ -139,7 +138,6 @@ fn leaf_of(head: &[u8], content: &[u8]) -> Hash32 {
     sha256(&leaf)
 }
 
-/// Executes PRICE, which adds a price line to a draft rate card.
 pub fn price(state: &mut State, input: &Input<'_>) -> Outcome {
     let parsed = parse_price(input)?;
     input.check_signer(state, &signed_by::PRICE)?;
@@ -179,7 +177,6 @@ pub fn price(state: &mut State, input: &Input<'_>) -> Outcome {
     Ok(())
 }
 
-/// Executes CARD_PUBLISH, which publishes a complete draft rate card.
 pub fn card_publish(state: &mut State, input: &Input<'_>) -> Outcome {
     let CardPublish { card: id } = input.read()?;
     input.check_signer(state, &signed_by::CARD_PUBLISH)?;

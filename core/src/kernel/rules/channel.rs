@@ -101,7 +101,6 @@ fn party(state: &State, input: &Input<'_>, id: Id16) -> Result<Party, Code> {
     })
 }
 
-/// Executes TOP_UP, which increases a channel's deposit.
 pub fn top_up(state: &mut State, input: &Input<'_>) -> Outcome {
     let records::TopUp {
         channel: id,

@@ -38,7 +38,6 @@ pub struct Leg {
     pub amount: u128,
 }
 
-/// A cited payment, with its rate card and grant funding.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Cited {
     pub moved: Citation,
@@ -48,7 +47,6 @@ pub struct Cited {
     pub legs: Vec<Leg>,
 }
 
-/// The citations that were looked up for one block.
 #[derive(Debug, Default)]
 pub struct Citations {
     first_sequence: u64,

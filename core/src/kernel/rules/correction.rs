@@ -19,7 +19,6 @@ use crate::kernel::state::State;
 const GROUP: Group = Group::Correction;
 /// Size of the card and model IDs that precede the usage in a REPRICE.
 const REPRICE_TERMS_BYTES: usize = 32;
-/// Maximum number of CONT records in a REPRICE.
 const MAX_REPRICE_CONTS: u16 = 9;
 
 /// Executes REFUND, in which the payee returns part or all of a payment.
@@ -177,7 +176,6 @@ pub fn dispute_answer(state: &mut State, effects: &mut Effects, input: &Input<'_
     Ok(())
 }
 
-/// The rate card, model and usage in a REPRICE's CONT records.
 struct Repriced {
     card: Id16,
     model: Id16,
@@ -225,7 +223,6 @@ pub fn reprice(state: &mut State, effects: &mut Effects, input: &Input<'_>) -> O
     Ok(())
 }
 
-/// Validates a REPRICE's format and parses its CONT records.
 fn parse_reprice(input: &Input<'_>) -> Result<Repriced, Code> {
     let record = input.record;
     input.check_flags::<Reprice>()?;
@@ -240,7 +237,6 @@ fn parse_reprice(input: &Input<'_>) -> Result<Repriced, Code> {
     })
 }
 
-/// Returns the refund needed to lower a payment to the `repriced` amount.
 fn reprice_refund_amount(row: &Correction, repriced: u128) -> Result<u128, Code> {
     let left = difference(
         row.cited.amount,

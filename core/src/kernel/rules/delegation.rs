@@ -9,7 +9,6 @@ use crate::kernel::state::State;
 
 const NO_KEY: Key32 = [0; 32];
 
-/// Executes DELEGATE, which sets or clears a SPEND key's parent.
 pub fn delegate(state: &mut State, input: &Input<'_>) -> Outcome {
     let Delegate { key, parent } = input.read()?;
     require(key != parent, Code::BadField)?;

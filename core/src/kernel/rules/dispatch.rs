@@ -5,7 +5,6 @@ use super::input::{Input, Outcome};
 use crate::format::{kind, Code};
 use crate::kernel::state::State;
 
-/// Executes one head record.
 #[inline]
 pub fn execute(state: &mut State, effects: &mut Effects, input: &Input<'_>) -> Outcome {
     match input.record.kind() {

@@ -34,7 +34,6 @@ pub enum Cause {
     Reprice = 20,
 }
 
-/// The optional fields of an effect.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Source {
     /// The rate card or quote that priced the amount.
@@ -61,7 +60,6 @@ impl Source {
     }
 }
 
-/// The encoded effects of one block.
 #[derive(Default)]
 pub struct Effects {
     bytes: Vec<u8>,
@@ -74,7 +72,6 @@ impl Effects {
         self.push_from(state, cause, index, pin, amount, Source::default());
     }
 
-    /// Appends an effect with its optional fields.
     pub fn push_from(
         &mut self,
         state: &State,

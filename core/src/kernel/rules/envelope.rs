@@ -19,16 +19,13 @@ use crate::history::tag;
 use crate::kernel::rows::{LiveId, Slot};
 use crate::kernel::state::State;
 
-/// An envelope and its position in the log.
 pub struct Placed<'a> {
     pub view: EnvelopeView<'a>,
     /// SHA-256 of the header, used to tell duplicates from ID conflicts.
     pub header_digest: Hash32,
-    /// Sequence number of the envelope's first record.
     pub first_sequence: u64,
     /// Log time of the envelope's first record.
     pub timestamp_ns: u64,
-    /// Timestamp of the block that contains the envelope.
     pub block_timestamp_ns: u64,
 }
 
@@ -39,7 +36,6 @@ pub struct Results<'a> {
     is_plain: bool,
 }
 
-/// The envelope-level outcome of execution.
 pub struct Verdict {
     /// `Ok` if the records were executed, else the reason why they were skipped.
     pub code: Code,
@@ -51,7 +47,6 @@ pub struct Verdict {
     pub original_sequence: u64,
 }
 
-/// The context for executing the envelopes of one block.
 pub struct Run<'a> {
     pub genesis: &'a Genesis,
     pub state: &'a mut State,
@@ -247,7 +242,6 @@ impl Run<'_> {
     }
 }
 
-/// Returns the rule input for each head record of an envelope.
 #[inline]
 fn inputs<'a>(
     genesis: &'a Genesis,

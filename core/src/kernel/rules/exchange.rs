@@ -23,7 +23,6 @@ use crate::verify::{verify_strict, Item};
 
 const GROUP: Group = Group::Money;
 
-/// Number of CONT records in an exchange.
 const CONTS: u16 = 3;
 /// Size of the taker's fields, which precede the signed quote in the CONT content.
 const HEAD_BYTES: usize = 32;
@@ -51,7 +50,6 @@ struct Taken {
     signature: [u8; SIGNATURE_BYTES],
 }
 
-/// The four accounts of an exchange.
 struct Sides {
     debit: Slot,
     credit: Slot,
@@ -134,7 +132,6 @@ pub fn exchange(state: &mut State, effects: &mut Effects, input: &Input<'_>) -> 
     Ok(())
 }
 
-/// Parses and validates the CONT records of an exchange.
 fn parse(input: &Input<'_>) -> Result<Taken, Code> {
     require(input.record.cont_count() == CONTS, Code::ContNotAllowed)?;
     input.check_reserved::<Transfer>()?;
@@ -230,7 +227,6 @@ fn check_sides(state: &State, sides: &Sides) -> Outcome {
     require(!is_deferred, Code::UnitDeferred)
 }
 
-/// Checks that a new quote would not exceed the maker's cap on exchange quotes.
 fn check_cap(state: &State, row: &Exchange) -> Outcome {
     let is_known = state.exchanges.find(row.id).is_some();
     let count = state.principals.get(row.maker).exchange_count;

@@ -211,7 +211,6 @@ pub fn free(
     }
 }
 
-/// Returns the slot of a grant that must exist.
 fn grant_of(state: &State, id: Id16) -> Slot {
     state
         .grants

@@ -251,7 +251,6 @@ fn pay(
     hold_overrun::add_claim(state, effects, input, &hold, parts.claimed);
 }
 
-/// Validates a CAPTURE's format and parses its usage, if it has any.
 #[inline]
 fn parse_capture_conts(
     state: &State,

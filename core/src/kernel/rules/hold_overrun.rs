@@ -25,7 +25,6 @@ pub struct Split {
 }
 
 impl Split {
-    /// Returns the part that is paid now.
     pub fn posted(&self) -> u128 {
         sum(self.pinned, self.available, "capture amount overflows u128")
     }
@@ -67,7 +66,6 @@ pub fn split(state: &State, hold: &Hold, amount: u128) -> Split {
     }
 }
 
-/// Checks that a new claim would not exceed the payer's cap on claims.
 pub fn check_claim_cap(state: &State, input: &Input<'_>, hold: &Hold, claimed: u128) -> Outcome {
     if claimed == 0 || state.claims.contains_key(&hold.id) {
         return Ok(());

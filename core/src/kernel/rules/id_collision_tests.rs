@@ -19,7 +19,6 @@ const ID: [u8; 16] = [5; 16];
 const KEY: [u8; 32] = [6; 32];
 const CHANNEL_KEY: [u8; 32] = [10; 32];
 
-/// Returns a minimal genesis for tests.
 pub fn genesis() -> Genesis {
     Genesis {
         ledger_id: [1; 32],

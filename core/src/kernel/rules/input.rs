@@ -19,21 +19,17 @@ use crate::kernel::state::State;
 /// The result of a rule: success, or the code of the first check that failed.
 pub type Outcome = Result<(), Code>;
 
-/// A head record and the context in which it is executed.
 pub struct Input<'a> {
     pub genesis: &'a Genesis,
     pub record: RecordView<'a>,
     /// The bytes of the record's CONT records.
     pub conts: &'a [u8],
-    /// The record's index in its envelope.
     pub index: u32,
     pub sequence: u64,
     /// The record's log time in nanoseconds.
     pub t: u64,
     pub signer: &'a Key32,
-    /// Slot of the signing key.
     pub key: Slot,
-    /// Slot of the signing key's principal.
     pub principal: Slot,
     pub envelope_id: Id16,
     /// The block's pre-verified voucher signatures.
@@ -44,7 +40,6 @@ pub struct Input<'a> {
     pub detail: Cell<u32>,
 }
 
-/// Returns `Err(code)` unless `holds` is true.
 #[inline]
 pub fn require(holds: bool, code: Code) -> Outcome {
     if holds {
@@ -64,13 +59,11 @@ impl Input<'_> {
         Ok(H::of(self.record))
     }
 
-    /// Checks that the record has only the flags that its kind allows.
     #[inline]
     pub fn check_flags<H: Head>(&self) -> Outcome {
         require(self.record.flags() & !H::FLAGS == 0, Code::UnknownFlags)
     }
 
-    /// Checks that the record's reserved bytes are zero.
     #[inline]
     pub fn check_reserved<H: Head>(&self) -> Outcome {
         require(H::is_reserved_zero(self.record), Code::ReservedNonzero)
@@ -132,7 +125,6 @@ impl Input<'_> {
         require(scopes.has(key.scope), Code::ScopeDenied)
     }
 
-    /// Checks that the record's idempotency key, if any, has not been used.
     #[inline]
     pub fn check_reference(&self, state: &State, group: Group) -> Outcome {
         if !self.is_unique() {
@@ -159,7 +151,6 @@ impl Input<'_> {
         )
     }
 
-    /// Checks that the signer's principal has room for the record's idempotency key.
     #[inline]
     pub fn check_reference_cap(&self, state: &State) -> Outcome {
         if !self.is_unique() {
@@ -170,7 +161,6 @@ impl Input<'_> {
         require(count < cap, Code::CapExceeded)
     }
 
-    /// Stores the record's idempotency key, if it has one.
     #[inline]
     pub fn remember_reference(&self, state: &mut State, group: Group) {
         if self.is_unique() {
@@ -193,7 +183,6 @@ impl Input<'_> {
         }
     }
 
-    /// Returns the ID of the object that this record creates.
     pub fn derived_id(&self, state: &State) -> Id16 {
         let principal = state.principals.get(self.principal).id;
         object_id(
@@ -210,7 +199,6 @@ impl Input<'_> {
         payloads.flat_map(|cont| *cont.cont_payload()).collect()
     }
 
-    /// Returns whether the signing key has the SPEND scope.
     pub fn is_spend(&self, state: &State) -> bool {
         state.keys.get(self.key).scope == Scope::Spend
     }
@@ -247,7 +235,6 @@ pub fn check_usable(account: &Account) -> Outcome {
     check_ordinary(account)
 }
 
-/// Checks that an account is not an issuance or grant account.
 #[inline]
 pub fn check_ordinary(account: &Account) -> Outcome {
     require(!account.is(account_flag::ISSUANCE), Code::IssuanceAccount)?;

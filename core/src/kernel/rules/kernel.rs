@@ -5,7 +5,6 @@ use crate::format::Genesis;
 use crate::kernel::state::State;
 use crate::tree::Frontier;
 
-/// A ledger's state machine: its genesis, state and log Merkle frontier.
 pub struct Kernel {
     pub(in crate::kernel) genesis: Genesis,
     pub(in crate::kernel) state: State,
@@ -14,7 +13,6 @@ pub struct Kernel {
 }
 
 impl Kernel {
-    /// Creates a kernel in the initial state that `genesis` defines.
     pub fn new(genesis: Genesis) -> Self {
         Self {
             state: State::from_genesis(&genesis),

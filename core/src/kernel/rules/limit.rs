@@ -11,7 +11,6 @@ use crate::kernel::rows::limit::{transitions_of, zone_id, TRANSITION_BYTES};
 use crate::kernel::rows::{Limit, LimitKey, Zone};
 use crate::kernel::state::State;
 
-/// The validated fields of a LIMIT record.
 struct Asked {
     target: LimitTarget,
     window: LimitWindow,
@@ -84,7 +83,6 @@ pub fn limit(state: &mut State, input: &Input<'_>) -> Outcome {
     Ok(())
 }
 
-/// Parses and validates a LIMIT record.
 fn parse(input: &Input<'_>) -> Result<Asked, Code> {
     let record: records::Limit = input.read()?;
     let asked = Asked {

@@ -82,7 +82,6 @@ pub struct LeafFields {
     pub effects_root: Hash32,
 }
 
-/// Encodes an envelope's log leaf.
 pub fn leaf_bytes(envelope: EnvelopeView<'_>, fields: &LeafFields) -> [u8; LEAF_BYTES] {
     let mut leaf = [0; LEAF_BYTES];
     leaf[0..2].copy_from_slice(&FORMAT_VERSION.to_le_bytes());
@@ -97,7 +96,6 @@ pub fn leaf_bytes(envelope: EnvelopeView<'_>, fields: &LeafFields) -> [u8; LEAF_
     leaf
 }
 
-/// Encodes a record's 16-byte result.
 pub fn result_bytes(outcome: Result<(), Code>, detail: u32) -> [u8; RESULT_BYTES] {
     let mut bytes = PLAIN;
     if let Err(code) = outcome {

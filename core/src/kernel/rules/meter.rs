@@ -18,12 +18,10 @@ use crate::kernel::state::State;
 const GROUP: Group = Group::Metering;
 /// Size of the fixed fields that precede the usage in a METER's CONT content.
 const TERMS_BYTES: usize = 64;
-/// Maximum number of CONT records in a METER, excluding an attached quote.
 const MAX_CONTS: u16 = 9;
 /// The value of `by_quote` when a quote sets the prices.
 const BY_QUOTE: u8 = 1;
 
-/// The pricing terms and usage in a METER's CONT records.
 struct Metered {
     /// ID of the rate card, or of the quote if `is_quote` is set.
     card: Id16,
@@ -140,7 +138,6 @@ fn pay_all(
     }
 }
 
-/// Validates a METER's format and parses its CONT records.
 fn parse(input: &Input<'_>, by_quote: u8) -> Result<Metered, Code> {
     let record = input.record;
     input.check_flags::<records::Meter>()?;

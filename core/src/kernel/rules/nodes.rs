@@ -18,7 +18,6 @@ use crate::kernel::state::nodes::keys_of;
 use crate::kernel::state::State;
 use crate::verify::{key_is_acceptable, verify_strict, Item};
 
-/// Number of CONT records in a NODE that invites or changes a node.
 const DETAILS_CONTS: u16 = 5;
 
 /// A node's keys, proofs of possession and addresses from a NODE's CONT records.
@@ -208,7 +207,6 @@ fn desired_voter_count(state: &State) -> usize {
     count(state, |row| row.wish == NodeRole::Voter)
 }
 
-/// Checks that adding a voter would not exceed the maximum number of voters.
 fn check_voters(state: &State, wish: NodeRole) -> Outcome {
     let has_room = wish != NodeRole::Voter || desired_voter_count(state) < MAX_NODES;
     require(has_room, Code::CapExceeded)

@@ -9,15 +9,11 @@ use crate::kernel::rows::{
 };
 use crate::kernel::state::State;
 
-/// Number of CONT records that hold a RESERVE's pricing terms.
 pub const TERMS_CONTS: u16 = 3;
-/// Offset of the quote ID in the encoded terms.
 const QUOTE_AT: usize = 200;
-/// Offset of the mandate ID in the encoded terms.
 const MANDATE_AT: usize = 216;
 const USAGE_HEAD_BYTES: usize = 40;
 const USAGE_LINE_BYTES: usize = 24;
-/// Maximum number of CONT records for the usage in a CAPTURE.
 pub const MAX_USAGE_CONTS: u16 = 8;
 
 /// Parses and validates a RESERVE's pricing terms. The hold ID is left unset.
@@ -60,7 +56,6 @@ fn permitted(content: &[u8], at: usize) -> Result<Permitted, Code> {
     Ok(list)
 }
 
-/// The tier, region and per-meter quantities of one request.
 pub struct Usage {
     tier: Id16,
     pub region: Id16,
@@ -156,7 +151,6 @@ fn prices_of<'a>(state: &'a State, terms: &Terms) -> Prices<'a> {
     prices.unwrap_or_else(|| broken("prices of an open hold were pruned"))
 }
 
-/// The source of prices: a rate card or a quote.
 pub enum Prices<'a> {
     Card(&'a Card),
     Quote(&'a Quote),
@@ -218,7 +212,6 @@ fn places(tier: Id16, region: Id16) -> [(Id16, Id16); 4] {
     ]
 }
 
-/// The parameters for looking up one usage's prices in a rate card.
 struct Query<'a> {
     state: &'a State,
     card: &'a Card,

@@ -22,7 +22,6 @@ const HEAD_BYTES: usize = 112;
 const SIGNATURE_BYTES: usize = 64;
 /// The key stored for quotes that were redeemed before rules version 3.
 const NO_KEY: Key32 = [0; 32];
-/// Maximum number of CONT records that a quote occupies.
 pub const MAX_QUOTE_CONTS: u16 = 14;
 
 /// A signed quote attached to a record: parsed, but not yet verified.
@@ -39,7 +38,6 @@ pub struct Offer {
     signature: [u8; SIGNATURE_BYTES],
 }
 
-/// Parses an attached quote and validates its format.
 fn parse_offer(content: &[u8], ledger_id: &Hash32) -> Result<Offer, Code> {
     let count = usize::from(u16_at(content, 0));
     require((1..=MAX_QUOTE_LINES).contains(&count), Code::BadField)?;
@@ -193,14 +191,12 @@ pub fn check_covers(quote: &Quote, amount: u128, debt: u128) -> Outcome {
     require(is_within, Code::QuoteExceeded)
 }
 
-/// Checks that a new quote would not exceed the beneficiary's cap on quotes.
 pub fn check_cap(state: &State, quote: &Quote) -> Outcome {
     let is_known = state.quotes.find(quote.id).is_some();
     let count = state.principals.get(quote.beneficiary).quote_count;
     require(is_known || count < MAX_QUOTES, Code::CapExceeded)
 }
 
-/// Returns the slot of the quote that prices a hold, if any.
 pub fn of_terms(state: &State, terms: &Terms) -> Option<Slot> {
     if terms.is_quote {
         state.quotes.find(terms.card)

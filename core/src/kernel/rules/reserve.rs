@@ -21,7 +21,6 @@ use crate::kernel::state::State;
 
 const GROUP: Group = Group::Metering;
 
-/// The validated fields of a RESERVE record.
 struct Asked {
     payer: Id16,
     payee: Id16,
@@ -29,7 +28,6 @@ struct Asked {
     expires_at_ns: u64,
     /// The pricing terms, or `None` for a flat hold.
     terms: Option<Terms>,
-    /// The attached quote, if any.
     offer: Option<Box<Offer>>,
     /// The cross-ledger destination, if any.
     destination: Option<[u8; 32]>,
@@ -56,13 +54,11 @@ impl Asked {
 
 /// The state objects that a RESERVE refers to.
 struct Deal {
-    /// ID of the new hold.
     hold: Id16,
     payer: Slot,
     payee: Slot,
     /// The mandate under which the payee signs, if any.
     mandate: Option<Slot>,
-    /// The quote that prices the hold, if any.
     quote: Option<Quote>,
 }
 
@@ -72,11 +68,9 @@ struct Money {
     own: u128,
     /// The parts that grants fund, if any.
     shares: Option<Shares>,
-    /// The usage to add to spending limits.
     limits: Counting,
 }
 
-/// Executes RESERVE, which places a hold on the payer's funds.
 pub fn reserve(state: &mut State, effects: &mut Effects, input: &Input<'_>) -> Outcome {
     let asked = read_shape(state, input)?;
     input.check_signer(state, asked.signers())?;
@@ -91,7 +85,6 @@ pub fn reserve(state: &mut State, effects: &mut Effects, input: &Input<'_>) -> O
     Ok(())
 }
 
-/// Parses a RESERVE and validates its format.
 #[inline]
 fn read_shape(state: &State, input: &Input<'_>) -> Result<Asked, Code> {
     let is_mandated = input.is_mandated(state)?;

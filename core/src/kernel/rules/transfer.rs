@@ -12,7 +12,6 @@ use crate::kernel::state::State;
 
 const GROUP: Group = Group::Money;
 
-/// Executes TRANSFER, which moves funds between two accounts.
 pub fn transfer(state: &mut State, effects: &mut Effects, input: &Input<'_>) -> Outcome {
     let record = input.record;
     let asked = Transfer::of(record);

@@ -206,7 +206,6 @@ fn check_not_deferred(state: &State, unit: Slot) -> Outcome {
     require(!state.netting.contains_key(&unit), Code::UnitDeferred)
 }
 
-/// Looks up a unit that the signer's principal issues.
 pub fn own_unit(state: &State, input: &Input<'_>, id: Id16) -> Result<Slot, Code> {
     match state.units.find(id) {
         Some(slot) if state.units.get(slot).issuer == input.principal => Ok(slot),

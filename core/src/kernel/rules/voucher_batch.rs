@@ -21,7 +21,6 @@ pub struct VoucherBatch<'a> {
     vouchers: Vec<KeyedVoucher<'a>>,
 }
 
-/// The results of verifying a [`VoucherBatch`].
 #[derive(Default)]
 pub struct CheckedVouchers {
     /// The key used and the verification result, by sequence number.
@@ -37,7 +36,6 @@ impl VoucherBatch<'_> {
         self.vouchers.is_empty()
     }
 
-    /// Verifies all signatures on up to `threads` threads.
     pub fn verify(&self, threads: usize) -> CheckedVouchers {
         if self.is_empty() {
             return CheckedVouchers::default();

@@ -8,7 +8,6 @@ use crate::kernel::rows::{
 };
 
 impl State {
-    /// Returns the initial state, with the genesis operators and nodes.
     pub fn from_genesis(genesis: &Genesis) -> Self {
         let mut state = Self {
             next_sequence: 1,
@@ -128,7 +127,6 @@ impl State {
         account
     }
 
-    /// Stores an idempotency key.
     pub fn insert_reference(&mut self, reference: Reference) {
         self.references.push(reference);
         self.principals.get_mut(reference.principal).reference_count += 1;

@@ -24,7 +24,6 @@ impl State {
         );
     }
 
-    /// Releases a reserved amount.
     pub fn free_pending(&mut self, pin: Pin, amount: u128) {
         let payer = self.account_mut(pin.payer);
         payer.debits_pending = difference(

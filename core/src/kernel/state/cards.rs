@@ -28,7 +28,6 @@ impl State {
         self.schedule_card(slot);
     }
 
-    /// Appends a price line to its card.
     pub fn insert_price_line(&mut self, line: PriceLine) {
         let slot = self.price_lines.insert(line);
         let card = self.cards.get_mut(line.card);
@@ -92,7 +91,6 @@ impl State {
         }
     }
 
-    /// Appends any violated invariants of cards, price lines and terms to `problems`.
     pub fn verify_prices(&self, problems: &mut Vec<String>) {
         let mut lines = 0;
         for slot in self.cards.slots() {

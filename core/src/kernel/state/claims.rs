@@ -49,7 +49,6 @@ impl State {
         Some(row)
     }
 
-    /// Returns the principals that own a claim's payer and payee accounts.
     pub fn claim_parties_of(&self, row: &Claim) -> [Slot; 2] {
         [row.payer, row.payee].map(|account| self.accounts.get(account).owner)
     }
@@ -75,7 +74,6 @@ impl State {
         self.open_claims.range(of_account).next().is_some()
     }
 
-    /// Appends any violated invariants of claims to `problems`.
     pub fn verify_claims(&self, problems: &mut Vec<String>) {
         let mut problem = |holds: bool, what: &str| {
             if !holds {

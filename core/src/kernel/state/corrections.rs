@@ -82,7 +82,6 @@ impl State {
         })
     }
 
-    /// Returns the principals that own a dispute's payer and payee accounts.
     pub fn parties(&self, row: &Dispute) -> [Slot; 2] {
         [row.cited.payer, row.cited.payee].map(|account| self.accounts.get(account).owner)
     }

@@ -131,7 +131,6 @@ impl State {
             .unwrap_or_else(|| broken("relation to remove not found"))
     }
 
-    /// Appends any violated invariants of grants and shares to `problems`.
     pub fn verify_grants(&self, problems: &mut Vec<String>) {
         let mut problem = |holds: bool, what: &str| {
             if !holds {

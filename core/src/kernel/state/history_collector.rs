@@ -27,9 +27,7 @@ pub struct Gather {
 struct Plan {
     /// The first sequence number to collect postings for.
     since: u64,
-    /// First sequence number of the current chunk.
     chunk_first: u64,
-    /// Number of records after which a chunk is complete.
     chunk_records: u64,
 }
 
@@ -50,7 +48,6 @@ impl Gather {
         self.plan.as_ref().map(|_| self.first_sequence)
     }
 
-    /// Returns whether the current chunk is complete.
     pub fn is_full(&self, next_sequence: u64) -> bool {
         self.plan.as_ref().is_some_and(|plan| {
             next_sequence.saturating_sub(plan.chunk_first) >= plan.chunk_records

@@ -30,7 +30,6 @@ fn by_slot<R: Row, T: Clone + Default>(table: &Table<R>) -> Vec<T> {
 }
 
 impl State {
-    /// Checks all invariants and returns a message for each violation.
     pub fn verify_invariants(&self) -> Vec<String> {
         let mut problems = Vec::new();
         self.verify_units(&mut problems);

@@ -12,7 +12,6 @@ use crate::kernel::rows::{
     RelationKey, SettledWindow, Shares, Slot, Zone,
 };
 
-/// One state change, with the old value needed to undo it.
 pub enum Undo {
     PrincipalInserted(Slot),
     KeyInserted(Slot),
@@ -32,7 +31,6 @@ pub enum Undo {
     CardChanged(Slot, CardLife),
     PriceLineInserted(Slot),
     ReferenceInserted,
-    /// The previous reference window settings.
     ReferenceWindowPut(Option<ReferenceWindowRow>),
     MandateInserted(Slot),
     MandateChanged(Slot, Mandate),
@@ -59,7 +57,6 @@ pub enum Undo {
     Grant(GrantUndo),
 }
 
-/// Undo entries for nodes, the operator quorum and TLS authorities.
 pub enum NodesUndo {
     /// The Raft ID and the previous row.
     Node(u64, Option<Box<NodeRow>>),
@@ -81,7 +78,6 @@ pub enum NettingUndo {
     WindowSettled(Slot, Box<ClosedWindow>, Option<SettledWindow>),
 }
 
-/// Undo entries for claims.
 pub enum ClaimUndo {
     /// The claim's ID and previous row.
     Put(Id16, Option<Claim>),
@@ -89,7 +85,6 @@ pub enum ClaimUndo {
     BeyondSet(Slot, u128),
 }
 
-/// Undo entries for lists, grants, shares and relations.
 pub enum GrantUndo {
     ListInserted(Slot),
     Inserted(Slot),

@@ -36,7 +36,6 @@ impl State {
         own == line
     }
 
-    /// Returns the keys that succeeded `key` by rotation.
     pub fn newer_keys(&self, key: Slot) -> impl Iterator<Item = Slot> + '_ {
         let (line, row) = (self.line_of(key), self.keys.get(key));
         let keys = self.principals.get(row.principal).keys.iter().copied();

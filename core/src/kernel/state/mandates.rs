@@ -21,7 +21,6 @@ impl State {
         self.rewrite_mandate(slot, mandate);
     }
 
-    /// Adds `amount` to a mandate's usage.
     pub fn use_mandate(&mut self, slot: Slot, amount: u128) {
         let mandate = self.mandates.get_mut(slot);
         self.journal.note(|| Undo::MandateChanged(slot, *mandate));
@@ -58,7 +57,6 @@ impl State {
         }
     }
 
-    /// Returns the part of a hold's maximum that has not been charged.
     fn uncharged(&self, hold: &Hold) -> u128 {
         let beyond = self.terms_of(hold).map_or(0, |terms| terms.beyond);
         difference(
@@ -87,7 +85,6 @@ impl State {
         );
     }
 
-    /// Returns a mandate's payer and payee principals.
     pub fn mandate_parties_of(&self, mandate: &Mandate) -> [Slot; 2] {
         [self.accounts.get(mandate.payer).owner, mandate.payee]
     }
@@ -123,7 +120,6 @@ impl State {
         held
     }
 
-    /// Appends any violated invariants of mandates to `problems`.
     pub fn verify_mandates(&self, problems: &mut Vec<String>) {
         let held = self.held_by_mandates();
         for row in self.mandates.rows() {

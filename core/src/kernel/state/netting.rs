@@ -47,7 +47,6 @@ impl State {
             .note(|| Undo::Netting(NettingUndo::PairSet(unit, pair, before)));
     }
 
-    /// Undoes [`Self::owe`].
     pub fn undo_debt(&mut self, unit: Slot, (debtor, creditor): (Place, Place), before: u128) {
         self.netting_mut(unit).open.set(debtor, creditor, before);
     }
@@ -138,7 +137,6 @@ impl State {
             .note(|| Undo::Netting(NettingUndo::WindowClosed(unit, Box::new(before))));
     }
 
-    /// Undoes [`Self::cut_off`].
     pub fn undo_cut_off(&mut self, unit: Slot, before: OpenWindow) {
         let netting = self.netting_mut(unit);
         netting.closed = None;
@@ -160,7 +158,6 @@ impl State {
             .note(|| Undo::Netting(NettingUndo::RolledOver(unit, Box::new(before))));
     }
 
-    /// Undoes [`Self::roll_over`].
     pub fn undo_roll_over(&mut self, unit: Slot, [open, closed]: [Pairs; 2]) {
         let netting = self.netting_mut(unit);
         netting.open = open;
@@ -206,7 +203,6 @@ impl State {
         });
     }
 
-    /// Undoes [`Self::end_window`].
     pub fn undo_end_window(
         &mut self,
         unit: Slot,
@@ -227,7 +223,6 @@ impl State {
         payer.is(account_flag::DEFERRED).then_some(payer.unit)
     }
 
-    /// Appends any violated invariants of netting to `problems`.
     pub fn verify_netting(&self, problems: &mut Vec<String>) {
         let mut problem = |holds: bool, what: &str| {
             if !holds {

@@ -97,7 +97,6 @@ impl State {
         }
     }
 
-    /// Appends any violated invariants of nodes to `problems`.
     pub fn verify_nodes(&self, problems: &mut Vec<String>) {
         let can_sign = |key| {
             let found = self.keys.find_row(key);

@@ -110,7 +110,6 @@ impl State {
         });
     }
 
-    /// Appends any violated invariants of pending proposals to `problems`.
     pub fn verify_proposals(&self, problems: &mut Vec<String>) {
         let is_right = |order: &Order| {
             let signers = &order.signers;

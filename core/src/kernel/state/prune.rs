@@ -196,7 +196,6 @@ impl State {
         }
     }
 
-    /// Prunes expired exchange quotes.
     fn prune_exchanges(&mut self, t0: u64) {
         for _ in 0..MAX_PRUNED_ROWS {
             match self.exchange_ends.first() {

@@ -51,7 +51,6 @@ impl State {
         self.quotes.remove(slot);
     }
 
-    /// Appends any violated invariants of price quotes to `problems`.
     pub fn verify_quotes(&self, problems: &mut Vec<String>) {
         let is_within = |row: &Quote| row.agreed > 0 && row.agreed <= row.cap;
         if !self.quotes.rows().all(is_within) {
@@ -95,7 +94,6 @@ impl State {
         self.exchanges.remove(slot);
     }
 
-    /// Appends any violated invariants of exchange quotes to `problems`.
     pub fn verify_exchanges(&self, problems: &mut Vec<String>) {
         let is_within = |row: &Exchange| row.given > 0 && row.given <= row.cap;
         if !self.exchanges.rows().all(is_within) {

@@ -20,7 +20,6 @@ impl State {
         self.principals.get(principal).keys.len() + coming
     }
 
-    /// Returns a principal's pending key recovery, if any.
     pub fn recovery_of(&self, principal: Slot) -> Option<&Recovery> {
         self.recoveries.rows.get(&self.principals.get(principal).id)
     }
@@ -87,7 +86,6 @@ impl State {
         }
     }
 
-    /// Appends any violated invariants of key recoveries to `problems`.
     pub fn verify_recoveries(&self, problems: &mut Vec<String>) {
         let all = &self.recoveries;
         let are_right = all.rows.values().all(|row| {

@@ -21,7 +21,6 @@ use crate::kernel::rows::{
 pub struct State {
     pub next_sequence: u64,
     pub min_next_timestamp_ns: u64,
-    /// The rules currently in force.
     pub rules: Rules,
     /// Rules version in the last block's header.
     ///
@@ -59,12 +58,9 @@ pub struct State {
     pub dispute_parties: BTreeSet<(Slot, u64)>,
     pub mandates: Table<Mandate>,
     pub quotes: Table<Quote>,
-    /// Price quotes by expiry.
     pub quote_ends: Schedule,
     pub exchanges: Table<Exchange>,
-    /// Exchange quotes by expiry.
     pub exchange_ends: Schedule,
-    /// Mandates by end time.
     pub mandate_ends: Schedule,
     /// Netting state by the slot of the deferred unit.
     pub netting: BTreeMap<Slot, Netting>,
@@ -86,11 +82,9 @@ pub struct State {
     pub quorum: Option<QuorumRow>,
     /// TLS authorities: certificate hash to the sequence number that added it.
     pub authorities: BTreeMap<Hash32, u64>,
-    /// Slots of all operator principals.
     pub operators: Vec<Slot>,
     /// (owner, kind, text hash) of each name, to reject duplicates.
     pub name_texts: HashSet<(Slot, NameKind, Hash32)>,
-    /// Units by symbol.
     pub symbols: HashMap<[u8; 16], Slot>,
     /// Open holds by expiry.
     pub expiries: Schedule,
@@ -110,7 +104,6 @@ pub struct State {
     pub shares: Table<Shares>,
     /// The time at which each relation was declared.
     pub relations: BTreeMap<RelationKey, u64>,
-    /// Open grants by expiry.
     pub grant_expiries: Schedule,
     /// Settled grants by settlement time.
     pub settled: Schedule,
@@ -152,7 +145,6 @@ impl State {
         (hold.terms != Slot::MAX).then(|| self.terms.get(hold.terms))
     }
 
-    /// Returns a hold's cross-ledger destination, if it has one.
     #[inline]
     pub fn destination_of(&self, hold: &Hold) -> Option<&DestinationRow> {
         (hold.destination != Slot::MAX).then(|| self.destinations.get(hold.destination))

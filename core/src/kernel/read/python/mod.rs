@@ -8,7 +8,6 @@ mod snapshot;
 
 use pyo3::prelude::*;
 
-/// Adds the kernel bindings to the Python module.
 pub fn register(m: &Bound<'_, PyModule>) -> PyResult<()> {
     kernel::register(m)?;
     checkpoint::register(m)?;
