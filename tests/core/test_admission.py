@@ -249,5 +249,5 @@ def test_indexes_and_seeds_are_checked() -> None:
             read(1)
     with pytest.raises(IndexError):
         admission.detail(0, 1)
-    with pytest.raises(ValueError, match="a seed has 32 bytes"):
+    with pytest.raises(ValueError, match="seed must be 32 bytes"):
         admission.verify(b"short")

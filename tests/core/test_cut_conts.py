@@ -72,7 +72,7 @@ def test_what_is_not_there_is_said() -> None:
             cut_conts(data, _packed(outside))
     with pytest.raises(ValueError, match="8 bytes each"):
         cut_conts(data, b"x")
-    with pytest.raises(ValueError, match="shorter than a block header"):
+    with pytest.raises(ValueError, match="block is shorter than its header"):
         cut_conts(b"", _packed(first))
 
 

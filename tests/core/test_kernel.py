@@ -149,7 +149,7 @@ def test_rows_are_read_by_id(kernel: Kernel) -> None:
     with pytest.raises(ValueError, match="32 bytes each"):
         kernel.row(Table.KEY, b"short")
     for table in (0, Table.LEDGER, 99):
-        with pytest.raises(ValueError, match="has no keys"):
+        with pytest.raises(ValueError, match="does not support lookup by key"):
             kernel.rows(table, b"")
 
 
@@ -203,12 +203,12 @@ def test_a_snapshot_stays_as_it_was(kernel: Kernel) -> None:
     assert b"".join(pieces) == checkpoint
     assert written.status.next_sequence == status.next_sequence
     for snapshot in (hashed, written):
-        with pytest.raises(ValueError, match="was used"):
+        with pytest.raises(ValueError, match="was already consumed"):
             snapshot.state_digest()
 
 
 def test_refusals_have_their_own_errors(kernel: Kernel) -> None:
-    with pytest.raises(GenesisError, match="length does not fit"):
+    with pytest.raises(GenesisError, match="length does not match"):
         Kernel(GENESIS[:-1])
     with pytest.raises(BlockError, match="sequence number 2"):
         kernel.apply(world.build(world.tick("a"), first_sequence=2))

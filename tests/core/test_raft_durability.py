@@ -230,14 +230,14 @@ def test_a_core_refuses_a_contradictory_disk() -> None:
 
     assert start().status().last_index == 3
     wrong: list[tuple[str, dict[str, object]]] = [
-        ("commit is 4, more than 3", {"commit": 4}),
-        ("commit is 4, more than 3", {"applied": 4}),
-        ("the tail must cover", {"tail": [(3, 2, b"c")]}),
-        ("does not fit the log at 2", {"tail": [(2, 1, b"b"), (3, 2, b"c")]}),
+        ("commit is 4, more than the maximum of 3", {"commit": 4}),
+        ("commit is 4, more than the maximum of 3", {"applied": 4}),
+        ("the tail must include", {"tail": [(3, 2, b"c")]}),
+        ("does not match the log at index 2", {"tail": [(2, 1, b"b"), (3, 2, b"c")]}),
         ("runs must start at index 1", {"term_runs": [(2, 2)]}),
-        ("rise in index and term", {"term_runs": [(1, 2), (2, 1)]}),
-        ("term 1 below the log's 2", {"term": 1}),
-        ("members must be distinct", {"learners": [3]}),
+        ("increase in index and term", {"term_runs": [(1, 2), (2, 1)]}),
+        ("term 1 is below the log's last term 2", {"term": 1}),
+        ("member IDs must be distinct", {"learners": [3]}),
         ("election tick must be greater", {"election_tick": 2}),
         ("inflight messages must be", {"max_inflight_msgs": 0}),
         ("max_size_per_msg is 4194304", {"max_size_per_msg": 4 << 20}),
@@ -252,11 +252,11 @@ def test_numbers_that_were_never_handed_out_are_refused() -> None:
     cluster = Cluster(options=CoreOptions())
     cluster.elect(1)
     core = cluster[1].core
-    with pytest.raises(ValueError, match="persisted 99"):
+    with pytest.raises(ValueError, match="persisted number 99"):
         core.on_persist(99)
-    with pytest.raises(ValueError, match="persisted 0"):
+    with pytest.raises(ValueError, match="persisted number 0"):
         core.on_persist(0)
-    with pytest.raises(ValueError, match="applied 99"):
+    with pytest.raises(ValueError, match="applied index 99"):
         core.advance_apply(99)
-    with pytest.raises(ValueError, match="applied 0"):
+    with pytest.raises(ValueError, match="applied index 0"):
         core.advance_apply(0)

@@ -293,7 +293,7 @@ def test_the_election_timeout_can_be_set_within_its_range() -> None:
     cluster = Cluster()
     core = cluster[1].core
     for wrong in (0, ELECTION_TICK - 1, 2 * ELECTION_TICK, 10**9):
-        with pytest.raises(ValueError, match="ticks outside"):
+        with pytest.raises(ValueError, match="ticks is outside"):
             core.set_randomized_election_timeout(wrong)
     core.set_randomized_election_timeout(ELECTION_TICK + 2)
     for _ in range(ELECTION_TICK + 1):

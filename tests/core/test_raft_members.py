@@ -49,7 +49,7 @@ def test_a_learner_that_votes_counts_for_commits() -> None:
 )
 def test_one_node_changes_at_a_time_and_learns_first(voters: set[int], learners: set[int]) -> None:
     core = ledger()[1].core
-    with pytest.raises(ValueError, match=r"node|members"):
+    with pytest.raises(ValueError, match=r"node|member IDs"):
         core.apply_members(voters, learners)
     status = core.status()
     assert (status.voters, status.learners) == ([1, 2, 3], [4])
@@ -64,7 +64,7 @@ def test_the_same_members_change_nothing() -> None:
 def test_a_leader_that_is_gone_finishes_its_last_write() -> None:
     cluster = ledger()
     cluster.slow_disks.add(1)
-    cluster[1].core.propose(b"under way")
+    cluster[1].core.propose(b"in flight")
     cluster.pump(1)
     cluster[1].core.apply_members({2, 3}, {4})
     cluster.flush(1)

@@ -213,10 +213,10 @@ def test_damaged_history_is_not_sent() -> None:
     core = cluster[1].core
     cluster.propose(1, b"one")
     for wrong in ([(2, 9, b"")], [(3, 1, b"")], [(2, 1, b""), (4, 1, b"")], [(99, 1, b"")]):
-        with pytest.raises(ValueError, match="is not the entry at"):
+        with pytest.raises(ValueError, match=r"fetched entry .* does not match the log at index"):
             core.fetched(2, wrong)
     too_much = [(1, 1, b"x" * RAFT_FETCH_BYTES), (2, 1, b"x")]
-    with pytest.raises(ValueError, match="piece of"):
+    with pytest.raises(ValueError, match="fetched entries total"):
         core.fetched(1, too_much)
 
 
@@ -335,5 +335,5 @@ def test_terms_are_known_for_the_whole_log() -> None:
     core = cluster[1].core
     assert [core.term_at(index) for index in range(7)] == [0, 1, 1, 2, 2, 3, 3]
     assert core.term_runs() == [(1, 1), (3, 2), (5, 3)]
-    with pytest.raises(ValueError, match="beyond the log"):
+    with pytest.raises(ValueError, match="past the last log index"):
         core.term_at(7)

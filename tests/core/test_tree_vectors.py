@@ -88,5 +88,5 @@ def test_subtree_roots_agree_with_python(width: int) -> None:
     ("size", "width"), [(32, 0), (32, 2), (96, 3), (33, 1), (32, 1 << 59), (32, 1 << 63)]
 )
 def test_no_whole_subtrees_are_refused(size: int, width: int) -> None:
-    with pytest.raises(ValueError, match="whole subtrees"):
+    with pytest.raises(ValueError, match="complete subtrees"):
         tree_subtree_roots(bytes(size), width)

@@ -64,7 +64,7 @@ def test_a_good_block_says_what_follows_it(threads: int) -> None:
 @pytest.mark.parametrize(
     ("spoil", "code", "detail"),
     [
-        (lambda: check(BLOCK, next_sequence=2), Code.MALFORMED, "sequence number 1, not 2"),
+        (lambda: check(BLOCK, next_sequence=2), Code.MALFORMED, "sequence number 1, expected 2"),
         (lambda: check(BLOCK, min_timestamp_ns=world.NOW_NS + 1), Code.MALFORMED, "timestamp"),
         (lambda: check(BLOCK, ledger_id=bytes(32)), Code.WRONG_LEDGER, "envelope 0"),
         (lambda: check(BLOCK[:-1]), Code.MALFORMED, "length"),
@@ -133,7 +133,7 @@ def test_header_fields_can_be_read_alone() -> None:
     assert (header.timestamp_ns, header.first_sequence) == (world.NOW_NS, 1)
     assert (header.envelope_count, header.record_count) == (3, 5)
     assert header.envelope_bytes == len(BLOCK) - 64
-    with pytest.raises(ValueError, match="shorter than a block header"):
+    with pytest.raises(ValueError, match="block is shorter than its header"):
         block_header(BLOCK[:63])
 
 
@@ -157,5 +157,5 @@ def test_a_built_block_is_what_python_builds() -> None:
 
 
 def test_arguments_of_wrong_length_are_the_callers_mistake() -> None:
-    with pytest.raises(ValueError, match="a ledger id has 32 bytes"):
+    with pytest.raises(ValueError, match="a ledger id must be 32 bytes"):
         check(BLOCK, ledger_id=b"")

@@ -147,12 +147,12 @@ def test_a_signature_of_another_length_is_rejected(length: int) -> None:
     key = compress(KEY)
     signature = (sign(key, compress(COMMITMENT)) + b"\0")[:length]
     assert not keys.is_valid_signature(key, MESSAGE, signature)
-    with pytest.raises(ValueError, match="a signature has 64 bytes"):
+    with pytest.raises(ValueError, match="a signature must be 64 bytes"):
         verify_ed25519(key, MESSAGE, signature)
 
 
 def test_keys_of_another_length_are_told_apart() -> None:
-    with pytest.raises(ValueError, match="a public key has 32 bytes"):
+    with pytest.raises(ValueError, match="a public key must be 32 bytes"):
         verify_ed25519(bytes(31), b"", bytes(64))
     assert not key_is_acceptable(bytes(31))
     assert not key_is_acceptable(bytes(33))

@@ -71,17 +71,17 @@ def test_no_kind_costs_more_than_forty_transfers() -> None:
     bounds |= dict.fromkeys(SIGNED, MOST_TIMES_OF_SIGNATURES)
     bounds |= dict.fromkeys(("NODE", *CROWDS[Kind.NODE]), MOST_TIMES_OF_NODES)
     left_out = {*VERIFIES, *(name for kind in NETTING for name in CROWDS[kind])}
-    dear: dict[str, float] = {}
+    too_slow: dict[str, float] = {}
     for _ in range(RUNS):
-        measured = [cost for cost in costs(dear) if cost.name not in left_out]
-        dear = {
+        measured = [cost for cost in costs(too_slow) if cost.name not in left_out]
+        too_slow = {
             cost.name: cost.worst
             for cost in measured
             if cost.worst > bounds.get(cost.name, MOST_TIMES)
         }
-        if not dear:
+        if not too_slow:
             return
-    assert dear == {}
+    assert too_slow == {}
 
 
 @pytest.mark.thorough

@@ -20,5 +20,5 @@ def test_published_notes(case: dict[str, Any]) -> None:
     known = NoteKey.parse(case["vkey"])
     assert known.encode() == case["vkey"]
     assert note.signers([known]) == {known}
-    with pytest.raises(ProofError, match="is not good"):
+    with pytest.raises(ProofError, match="invalid signature from"):
         Note("x" + note.text, note.signatures).signers([known])

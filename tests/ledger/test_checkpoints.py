@@ -39,12 +39,12 @@ def test_cosignatures_alone_publish_nothing() -> None:
 
 def test_another_ledger_or_tree_is_not_this_one() -> None:
     other = replace(GENESIS, random_bytes=b"\x07" * 32)
-    with pytest.raises(ProofError, match="the checkpoint is of"):
+    with pytest.raises(ProofError, match="the checkpoint is for ledger"):
         checkpoints.check(note(TREE), other)
-    with pytest.raises(FieldError, match="not about the same"):
+    with pytest.raises(FieldError, match="signatures of different checkpoints"):
         checkpoints.merged([note(TREE), note((6, ROOT))])
     forged = replace(note(TREE), text=note((6, ROOT)).text)
-    with pytest.raises(ProofError, match="is not good"):
+    with pytest.raises(ProofError, match="invalid signature from"):
         checkpoints.check(forged, GENESIS)
 
 

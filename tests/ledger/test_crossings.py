@@ -46,9 +46,9 @@ def test_a_pair_names_both_halves():
 @pytest.mark.parametrize(
     ("one", "other", "said"),
     [
-        (transfer(), transfer(), "no capture with a destination"),
-        (capture(destination=None, delivered=0), transfer(), "no capture with a destination"),
-        (replace(capture(), result=REFUSED), transfer(), "the capture was refused"),
+        (transfer(), transfer(), "not a cross-ledger capture"),
+        (capture(destination=None, delivered=0), transfer(), "not a cross-ledger capture"),
+        (replace(capture(), result=REFUSED), transfer(), "the capture was rejected"),
         (replace(capture(), effects=()), transfer(), "shows no charge"),
         (capture(hold=b"\x0e" * 16), transfer(), "shows no charge"),
         (
@@ -57,14 +57,14 @@ def test_a_pair_names_both_halves():
             "is for ledger 656c7365",
         ),
         (capture(delivered=3), transfer(), "cites record 3 of the other ledger, not record 4"),
-        (capture(), replace(transfer(), record=Release(HOLD).encode(NONCE)), "is no transfer"),
-        (capture(), replace(transfer(), record=b"\x01" * 5), "cannot be read"),
-        (capture(), replace(transfer(), result=REFUSED), "transfer was refused: REFERENCE_USED"),
+        (capture(), replace(transfer(), record=Release(HOLD).encode(NONCE)), "is not a transfer"),
+        (capture(), replace(transfer(), record=b"\x01" * 5), "failed to decode record"),
+        (capture(), replace(transfer(), result=REFUSED), "transfer was rejected: REFERENCE_USED"),
         (capture(), transfer(reference=7), "reference is not the id of hold 0d0d"),
         (capture(), transfer(credit_account=MINE), "pays account 0a0a"),
-        (capture(), transfer(amount=3), "pays 3 steps, not 4"),
-        (capture(), transfer(amount=5), "pays 5 steps, not 4"),
-        (capture(), transfer(unique=False), "not UNIQUE"),
+        (capture(), transfer(amount=3), "pays 3 minor units, expected 4"),
+        (capture(), transfer(amount=5), "pays 5 minor units, expected 4"),
+        (capture(), transfer(unique=False), "no idempotency key"),
     ],
 )
 def test_what_differs_is_named(one, other, said):

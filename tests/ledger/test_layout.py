@@ -50,5 +50,5 @@ def test_numbers_that_stand_for_nothing_are_refused(start: bytes) -> None:
     ids=["overlapping", "descending", "beyond the end"],
 )
 def test_fields_that_do_not_fit_are_refused(fields: dict) -> None:
-    with pytest.raises(ValueError, match="begins before"):
+    with pytest.raises(ValueError, match="overlaps the previous field"):
         Layout(32, **fields)

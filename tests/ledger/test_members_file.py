@@ -226,17 +226,17 @@ def test_what_was_refused_or_waits_is_no_step() -> None:
     payment = ledger.send(NODES[1].ledger, members(VOTER, 99, 1, NODES[2].keys))
     assert refused.outcome.code == Code.NODE_STATE
     for step in (waiting, refused, payment):
-        with pytest.raises(ProofError, match="a step was refused"):
+        with pytest.raises(ProofError, match="a membership change in the file was rejected"):
             MembersFile(ledger.genesis, (step,)).verify(ledger.genesis)
 
 
 def test_nobody_adds_a_tls_authority(story: Story) -> None:
     ledger, file, *_ = story
-    with pytest.raises(ProofError, match="TLS authorities"):
+    with pytest.raises(ProofError, match="CA certificate that the operators have not approved"):
         replace(file, certificates=(b"a stranger's",)).verify(ledger.genesis)
-    with pytest.raises(ProofError, match="TLS authorities"):
+    with pytest.raises(ProofError, match="CA certificate that the operators have not approved"):
         MembersFile(ledger.genesis, certificates=(CERTIFICATE,)).verify(ledger.genesis)
-    with pytest.raises(ProofError, match="another ledger"):
+    with pytest.raises(ProofError, match="a different ledger"):
         file.verify(genesis_of(quorum=2))
 
 

@@ -51,5 +51,5 @@ def test_nobody_names_more_nodes_than_a_ledger_can_have() -> None:
     gone = NodeRow.new(99, NodeRole.GONE, keys).encode()
     most = b"".join(rows[:MAX_LIVING_NODES]) + gone
     assert len(Membership.from_rows(genesis, most).members) == MAX_LIVING_NODES
-    with pytest.raises(FieldError, match="at most 32 nodes"):
+    with pytest.raises(FieldError, match=r"too many nodes: .* at most 32"):
         Membership.from_rows(genesis, b"".join(rows))

@@ -75,9 +75,9 @@ def test_a_token_says_what_is_wrong_with_it() -> None:
     token = read_token.sign(SigningKey(b"\x01" * 32), LEDGER_ID, METHOD, b"", TimestampNs(10**9))
     with pytest.raises(TokenError, match="expired 2000 ms ago"):
         token.check_time(3 * 10**9)
-    with pytest.raises(TokenError, match="more than 60 s ahead"):
+    with pytest.raises(TokenError, match="maximum lifetime is 60 s"):
         token.check_time(10**9 - 70 * 10**9)
-    with pytest.raises(TokenError, match="not 112"):
+    with pytest.raises(TokenError, match="expected 112"):
         ReadToken.parse(token.encode()[1:])
 
 

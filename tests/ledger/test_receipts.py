@@ -60,13 +60,13 @@ def test_a_cont_proves_nothing_without_its_head() -> None:
     made.verify(GENESIS)
     head, conts = made.record[:RECORD_BYTES], made.record[RECORD_BYTES:]
     alone = replace(made, record_index=1, record=conts, record_path=path([head, conts], 1))
-    with pytest.raises(ProofError, match="without its head"):
+    with pytest.raises(ProofError, match="instead of its head record"):
         alone.verify(GENESIS)
 
 
 def test_a_receipt_is_of_one_ledger() -> None:
     other = replace(GENESIS, random_bytes=b"\x07" * 32)
-    with pytest.raises(ProofError, match="for another ledger"):
+    with pytest.raises(ProofError, match="for a different ledger"):
         RECEIPT.verify(other)
 
 

@@ -47,9 +47,9 @@ def test_the_bytes_are_those_of_the_format() -> None:
 @pytest.mark.parametrize(
     ("text", "why"),
     [
-        ("", "there is no recovery"),
-        ("# nothing\n", "there is no recovery"),
-        ("recovery 00\n", "it is no recovery"),
+        ("", "not a node recovery file"),
+        ("# nothing\n", "not a node recovery file"),
+        ("recovery 00\n", "invalid node recovery"),
         ("recovery 0\n", "line 1"),
         (SIGNED.text + "more\n", "line 6"),
         ("\n".join(reversed(SIGNED.text.splitlines())), "line 1"),

@@ -35,7 +35,7 @@ def ended(text: str, *raft_ids: int) -> Note:
 def test_a_quorum_of_the_operators_decides() -> None:
     one = signed(FIRST.encode(), OPERATORS[0])
     assert restore.check(one, TWO_OF_THREE).missing == 1
-    with pytest.raises(ProofError, match="lacks signatures of operators: 1"):
+    with pytest.raises(ProofError, match="needs more operator signatures: 1 missing"):
         restore.check_all([one], TWO_OF_THREE)
     two = Note.parse(signed(FIRST.encode(), *OPERATORS[:2]).encode())
     assert restore.check(two, TWO_OF_THREE).missing == 0
@@ -50,9 +50,9 @@ def test_the_thief_of_one_operators_key_cannot_sign_for_two() -> None:
         signed(text, OPERATORS[0]).signatures[0],
         key_id=signed(text, OPERATORS[1]).signatures[0].key_id,
     )
-    with pytest.raises(ProofError, match="is not good"):
+    with pytest.raises(ProofError, match="invalid signature from"):
         restore.check(again.with_signatures([renamed]), TWO_OF_THREE)
-    with pytest.raises(ProofError, match="only the operators that the genesis names"):
+    with pytest.raises(ProofError, match="only operators listed in the genesis"):
         restore.sign(text, TWO_OF_THREE, SigningKey(b"\x77" * 32))
 
 
@@ -66,9 +66,9 @@ def test_all_nodes_can_say_that_nothing_came_after_and_fewer_cannot() -> None:
 def test_a_signature_is_good_for_one_text_and_one_ledger() -> None:
     whole = signed(FIRST.encode(), *OPERATORS)
     other = Note(replace(FIRST, size=4).encode(), whole.signatures)
-    with pytest.raises(ProofError, match="is not good"):
+    with pytest.raises(ProofError, match="invalid signature from"):
         restore.check(other, TWO_OF_THREE)
-    with pytest.raises(ProofError, match="the restoration is of"):
+    with pytest.raises(ProofError, match="the restore statement is for ledger"):
         restore.check(whole, replace(TWO_OF_THREE, random_bytes=b"\x09" * 32))
 
 
@@ -79,7 +79,7 @@ def test_restorations_follow_each_other() -> None:
     assert restore.parse_all(restore.encode_all(notes)) == notes
     assert restore.check_all(notes, TWO_OF_THREE) == (FIRST, second)
     for wrong in (notes[1:], notes[::-1], (first, first)):
-        with pytest.raises(ProofError, match="does not follow"):
+        with pytest.raises(ProofError, match="does not reference the previous one"):
             restore.check_all(wrong, TWO_OF_THREE)
     assert restore.parse_all("") == ()
 

@@ -54,7 +54,7 @@ def test_a_code_fence_goes_and_the_lines_keep_their_numbers() -> None:
         ("one\r\ntwo é".encode("cp1252"), 2, 5, "Windows-1252"),
         ("# 李雷".encode("gbk"), 1, 3, "save it as UTF-8"),
         (b"one\ntw\0o", 2, 3, "not text"),
-        (codecs.BOM_UTF16_LE + b"a\0b", 1, 2, "cut off"),
+        (codecs.BOM_UTF16_LE + b"a\0b", 1, 2, "truncated"),
         (b"\x1f\x8b\x08\x00", 0, 0, "gzip"),
         (b"PK\x03\x04", 0, 0, "plain text"),
         (b"%PDF-1.7", 0, 0, "plain text"),
@@ -67,7 +67,9 @@ def test_what_is_no_text_says_why_and_where(
     with pytest.raises(SavedTextError, match=reason) as caught:
         decode_text(data)
     assert (caught.value.line, caught.value.column) == (line, column)
-    assert str(caught.value).startswith(f"line {line}, column {column}: " if line else "it is")
+    assert str(caught.value).startswith(
+        f"line {line}, column {column}: " if line else "the file is"
+    )
 
 
 def test_lines_are_tidied() -> None:

@@ -18,7 +18,7 @@ from tallystick_ledger.config.settings import misspelt_variable
 )
 def test_a_misspelt_variable_has_a_neighbour(name: str, meant: str) -> None:
     said = misspelt_variable(["PATH", name])
-    assert said == f"{name} is not a setting; did you mean TALLYSTICK_{meant}?"
+    assert said == f"unknown environment variable {name}; did you mean TALLYSTICK_{meant}?"
 
 
 @pytest.mark.parametrize(

@@ -208,7 +208,7 @@ def test_a_table_ends_with_a_summary(run: Run) -> None:
 def test_a_rate_that_makes_no_sense_is_refused(run: Run) -> None:
     ran = run("--profile", "callers", "--rate", "10")
     assert ran.exit_code == 1
-    assert "--rate is for: bulk, packed, unary, vouchers, holds, usage" in ran.stderr
+    assert "--rate; use one of: bulk, packed, unary, vouchers, holds, usage" in ran.stderr
 
 
 @pytest.mark.parametrize(("peer", "profile"), [("etcd", "callers"), ("postgres", "bulk")])

@@ -58,8 +58,8 @@ def test_the_summary_of_etcds_tool_is_read() -> None:
     ("output", "reason"),
     [
         (ETCD_OUTPUT + "\nError distribution:\n  [3]\tno leader\n", r"\[3\]\tno leader"),
-        (ETCD_OUTPUT.replace("  99% in", "  98% in"), "99th percentile"),
-        ("", "99th percentile"),
+        (ETCD_OUTPUT.replace("  99% in", "  98% in"), "failed to parse the rate and latencies"),
+        ("", "failed to parse the rate and latencies"),
     ],
 )
 def test_a_summary_that_does_not_count_is_an_error(output: str, reason: str) -> None:
@@ -78,7 +78,7 @@ def test_failed_transactions_are_an_error() -> None:
     output = PGBENCH_OUTPUT.replace("transactions: 0 (0.000%)", "transactions: 2 (50.000%)")
     with pytest.raises(PeerFailedError, match=r"failed transactions: 2 \(50"):
         postgres.parse(output, PGBENCH_LOG, 1)
-    with pytest.raises(PeerFailedError, match="no transaction"):
+    with pytest.raises(PeerFailedError, match="completed no transactions"):
         postgres.parse("", "", 1)
 
 
@@ -92,10 +92,10 @@ def test_missing_programs_of_etcd_are_named(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("PATH", str(tmp_path))
-    with pytest.raises(PeerMissingError, match="no program etcd and benchmark on PATH"):
+    with pytest.raises(PeerMissingError, match="etcd and benchmark not found on PATH"):
         etcd.Etcd.find()
     _program(tmp_path, "etcd", "etcd Version: 3.6.8")
-    with pytest.raises(PeerMissingError, match="no program benchmark on PATH"):
+    with pytest.raises(PeerMissingError, match=r"^benchmark not found on PATH"):
         etcd.Etcd.find()
     _program(tmp_path, "benchmark")
     assert etcd.Etcd.find().title == "etcd 3.6.8"
@@ -119,10 +119,10 @@ def test_the_newest_postgresql_is_found_where_debian_has_it(
 @pytest.mark.parametrize(
     ("arguments", "reason"),
     [
-        (["--profile", "bulk"], "etcd 3.6.8 can do nothing like bulk"),
-        (["--sweep"], "--beside does not go with"),
-        (["--rate", "5"], "--beside does not go with"),
-        (["--beside", "postgres"], "found no directory with initdb"),
+        (["--profile", "bulk"], "etcd 3.6.8 does not support the profile bulk"),
+        (["--sweep"], "--beside cannot be combined with"),
+        (["--rate", "5"], "--beside cannot be combined with"),
+        (["--beside", "postgres"], "PostgreSQL not found"),
     ],
 )
 def test_what_cannot_be_compared_is_refused_before_anything_starts(
@@ -188,7 +188,8 @@ def test_the_table_is_markdown(found: Comparisons) -> None:
         "||Other1.2|1,000|6.00|40.00|",
         "||ratio|4.00|2.00|0.50|",
     ]
-    assert "4.0 transfers in the time that one verification takes" in capture.get()
+    unwrapped = " ".join(capture.get().split())
+    assert "4.0 transfers in the time that one signature verification takes" in unwrapped
 
 
 def test_a_server_is_gone_after_an_error(tmp_path: Path) -> None:
@@ -215,9 +216,9 @@ def test_a_program_that_fails_or_hangs_is_an_error(tmp_path: Path) -> None:
     programs = Programs(tmp_path, environment_without("PG"))
     with pytest.raises(PeerFailedError, match=r"ls failed: .*nowhere"):
         programs.run("ls", "nowhere")
-    with pytest.raises(PeerFailedError, match="sleep did not end"):
+    with pytest.raises(PeerFailedError, match="sleep timed out"):
         programs.run("sleep", "60", timeout_s=0.1)
-    with pytest.raises(PeerFailedError, match="nothing-like-it cannot be started"):
+    with pytest.raises(PeerFailedError, match="failed to start nothing-like-it"):
         programs.run("nothing-like-it")
 
 

@@ -122,9 +122,12 @@ def test_patience_lasts_while_the_slowest_gets_on() -> None:
 @pytest.mark.parametrize(
     ("last", "says"),
     [
-        ([_node(1, 9, leads=True), _node(2, 4)], "entry 9 is the last, .*node 2 has applied 4"),
-        ([_node(1, 9, leads=True), _silent(2)], "node 2 is silent"),
-        ([_node(1, 9), _node(2, 9)], "nobody leads"),
+        (
+            [_node(1, 9, leads=True), _node(2, 4)],
+            "the leader's last entry is 9, .*node 2 has applied 4",
+        ),
+        ([_node(1, 9, leads=True), _silent(2)], "node 2 is unreachable"),
+        ([_node(1, 9), _node(2, 9)], "there is no leader"),
     ],
 )
 def test_who_stays_behind_is_an_error_and_no_loss(last: list[NodeState], says: str) -> None:

@@ -44,4 +44,4 @@ def test_an_answer_that_is_not_what_was_sent_ends_it(monkeypatch: pytest.MonkeyP
     monkeypatch.setattr(history, "BEFORE", 3)
     code, _, complaint = run()
     assert code == 1
-    assert "the whole history has" in complaint
+    assert "wrong history: expected" in complaint

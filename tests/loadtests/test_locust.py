@@ -63,7 +63,7 @@ def test_locust_by_hand_makes_its_cluster_and_reads_back(
     done = _run(tmp_path, *_locust(repository_root), *options)
     assert done.returncode == 0, done.stderr
     assert "locust: 0 of " in done.stderr
-    assert "acknowledged envelopes are lost" in done.stderr
+    assert "acknowledged envelopes are missing" in done.stderr
     assert list(tmp_path.iterdir()) == []
 
 
@@ -72,7 +72,7 @@ def test_what_users_were_promised_and_is_not_there_fails_the_run(tmp_path: Path)
     (tmp_path / "own/load/acknowledged-1").write_bytes(bytes(32))
     done = _run(tmp_path, *SWARM, "check", "--dir", "own")
     assert done.returncode == 1
-    assert "locust: 1 of 1 acknowledged envelopes are lost" in done.stderr
+    assert "locust: 1 of 1 acknowledged envelopes are missing" in done.stderr
 
 
 def test_a_worker_that_was_not_told_whom_to_load_ends(
@@ -89,4 +89,4 @@ locustfile.find_load(SimpleNamespace(parsed_options=options))
 """
     done = _run(tmp_path, "-c", code)
     assert done.returncode == 1
-    assert f"locust: set {DIRECTORY_VARIABLE}" in done.stderr
+    assert f"locust: {DIRECTORY_VARIABLE} is not set" in done.stderr

@@ -159,7 +159,7 @@ def holds(story: "Story", cast: "Cast", names: tuple[bytes, ...], card: bytes) -
         _priced(story, cast, STRANGER, model),
         _priced(story, cast, card, model, overrun=3),
     )
-    dear = 15 if (story.now_ns // SECOND_NS) % 86_400 < 43_200 else 20
+    expensive = 15 if (story.now_ns // SECOND_NS) % 86_400 < 43_200 else 20
     counted = sorted([(meter, 4), (other, 6)])
 
     def used(hold: bytes, amount: int, *lines: tuple[bytes, int], **more: int) -> bytes:
@@ -169,12 +169,12 @@ def holds(story: "Story", cast: "Cast", names: tuple[bytes, ...], card: bytes) -
     story.send(
         "the whole is priced, cumulatively",
         cast.bank_key,
-        used(first, dear, *counted),
-        used(first, dear + 1, *counted),
-        used(first, dear, *counted, tier=1),
-        used(first, dear, (STRANGER, 1)),
-        raw.capture(first, dear),
-        used(first, dear // 5, (meter, 2)),
+        used(first, expensive, *counted),
+        used(first, expensive + 1, *counted),
+        used(first, expensive, *counted, tier=1),
+        used(first, expensive, (STRANGER, 1)),
+        raw.capture(first, expensive),
+        used(first, expensive // 5, (meter, 2)),
         used(first, 33, (meter, 11)),
         used(first, 33, (meter, 11), flags=raw.FINAL),
         used(capped, 33, (meter, 11)),
@@ -189,7 +189,7 @@ def holds(story: "Story", cast: "Cast", names: tuple[bytes, ...], card: bytes) -
 def meters(story: "Story", cast: "Cast", names: tuple[bytes, ...], card: bytes) -> None:
     """METER prices a usage and pays for it immediately."""
     model, meter, other, tier = names
-    dear = 15 if (story.now_ns // SECOND_NS) % 86_400 < 43_200 else 20
+    expensive = 15 if (story.now_ns // SECOND_NS) % 86_400 < 43_200 else 20
     counted = sorted([(meter, 4), (other, 6)])
 
     def metered(amount: int, *lines: tuple[bytes, int], **more: int) -> bytes:
@@ -203,9 +203,9 @@ def meters(story: "Story", cast: "Cast", names: tuple[bytes, ...], card: bytes) 
     story.send(
         "usage is metered under the card",
         cast.alice_key,
-        metered(dear, *counted),
-        metered(dear + 1, *counted),
-        metered(dear, (STRANGER, 1)),
+        metered(expensive, *counted),
+        metered(expensive + 1, *counted),
+        metered(expensive, (STRANGER, 1)),
         metered(9, (meter, 1), tier=1),
         metered(33, (meter, 11), reference=9, flags=raw.UNIQUE),
         metered(33, (meter, 11), reference=9, flags=raw.UNIQUE),
@@ -219,7 +219,7 @@ def meters(story: "Story", cast: "Cast", names: tuple[bytes, ...], card: bytes) 
         metered(3 << 70, *sorted([(meter, (1 << 64) - 1), (other, 1)])),
         metered(3 * ((1 << 64) - 1), (meter, (1 << 64) - 1)),
     )
-    story.send("nobody else pays for Alice", cast.bob_key, metered(dear, *counted))
+    story.send("nobody else pays for Alice", cast.bob_key, metered(expensive, *counted))
 
 
 def mandates(story: "Story", cast: "Cast", names: tuple[bytes, ...], card: bytes) -> None:

@@ -88,9 +88,9 @@ fn a_quote_is_taken_undone_restored_and_forgotten() {
     let (id, quote) = desk.quote(&ledger, 30, 60 * SECOND_NS);
     let key = ledger.alice.key;
     let first = desk.take(&ledger, &quote, 14, 21);
-    let dear = desk.take(&ledger, &quote, 8, 12);
+    let expensive = desk.take(&ledger, &quote, 8, 12);
     let before = ledger.lasting_rows();
-    let mut envelope = ledger.envelope(&key, &[first.clone(), dear].concat());
+    let mut envelope = ledger.envelope(&key, &[first.clone(), expensive].concat());
     envelope.atomic = true;
     let answers = crate::ledger::codes(&ledger.apply(&[envelope]));
     assert_eq!(answers[first.len()], Code::QuoteExceeded);

@@ -413,7 +413,7 @@ fn metered_usage_pays_what_the_card_says_and_is_undone_whole() {
     let shop = Shop::new(&mut ledger);
     let card = shop.open(&mut ledger);
     let alice = ledger.alice;
-    let (good, dear) = (
+    let (good, expensive) = (
         metered(&ledger, &card, &shop, 21, 7),
         metered(&ledger, &card, &shop, 22, 7),
     );
@@ -425,7 +425,7 @@ fn metered_usage_pays_what_the_card_says_and_is_undone_whole() {
     let columns = [0, 21, 0, START_AMOUNT];
     assert_eq!(ledger.columns(&alice.account), columns);
     let before = ledger.lasting_rows();
-    let mut envelope = ledger.envelope(&alice.key, &[good, dear].concat());
+    let mut envelope = ledger.envelope(&alice.key, &[good, expensive].concat());
     envelope.atomic = true;
     let applied = ledger.apply(&[envelope]);
     assert_eq!(codes(&applied)[3], Code::PriceMismatch);
@@ -484,12 +484,12 @@ fn a_quote_is_redeemed_undone_restored_and_forgotten() {
         let row = ledger.kernel.row(table::QUOTE, &id);
         row.map(|row| tallystick_core::format::u128_at(&row, 80))
     };
-    let (first, dear) = (
+    let (first, expensive) = (
         shop.metered_quoted(&ledger, &quote, 21, 7, true),
         shop.metered_quoted(&ledger, &quote, 12, 4, false),
     );
     let before = ledger.lasting_rows();
-    let mut envelope = ledger.envelope(&alice.key, &[first.clone(), dear].concat());
+    let mut envelope = ledger.envelope(&alice.key, &[first.clone(), expensive].concat());
     envelope.atomic = true;
     let given = codes(&ledger.apply(&[envelope]));
     assert_eq!(given[first.len()], Code::QuoteExceeded);

@@ -156,7 +156,7 @@ def _exchange(case: Case, _: bytes) -> bytes:
     if case.is_expired:  # restart the key's lifetime from now
         case.key = case._signing_key()
     amount = case.get("amount", 5)
-    output = max(1, amount * give // max(1, take)) + case.get("dearer")
+    output = max(1, amount * give // max(1, take)) + case.get("overpriced")
     output = 0 if case.get("no_output") else output
     flat = raw.transfer(debit, credit, amount, reference, flags=flags)
     return _padded(case, raw_exchange.exchanged(flat, receiving, output, quote))
@@ -272,7 +272,7 @@ EXCHANGE: Final = KindCases(
         *_UNITS,
         planned("over", Code.QUOTE_EXPIRED, "over", is_over=1),
         planned("too late an end", Code.EXPIRY_INVALID, "over", too_late=1),
-        planned("dearer", Code.PRICE_MISMATCH, "output", dearer=1),
+        planned("overpriced", Code.PRICE_MISMATCH, "output", overpriced=1),
         planned("exceeds", Code.QUOTE_EXCEEDED, "cap", cap=6),
         REFERENCE_CAP,
         _QUOTE_CAP,

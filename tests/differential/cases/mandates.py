@@ -166,7 +166,7 @@ def _mandated(case: Case, _: bytes) -> bytes:
         debit = book.bob.account
     amount = case.get("amount", 5)
     meter = names.other if case.get("other_meter") else names.meter
-    used = raw.usage([(meter, max(1, amount - case.get("dearer")))])
+    used = raw.usage([(meter, max(1, amount - case.get("overpriced")))])
     content = raw.metered(card, names.model, used, b"u" * 16, mandate)
     source = case.get("source", 1)
     record = raw.meter(debit, payee, amount, content, reference, flags=flags, source=source)

@@ -32,7 +32,7 @@ def _meter(case: Case, _: bytes) -> bytes:
     bound(case)
     amount = case.get("amount", 5)
     meter = names.other if case.get("other_meter") else names.meter
-    used = [(meter, max(1, amount - case.get("dearer")))]
+    used = [(meter, max(1, amount - case.get("overpriced")))]
     if case.get("descending"):
         used = [(b"z" * 16, 1), (b"a" * 16, 1)]
     content = raw.metered(card, names.model, raw.usage(used), b"u" * 16)
@@ -76,7 +76,7 @@ METER: Final = KindCases(
         planned("early", Code.CARD_NOT_EFFECTIVE, "early superseded", is_early=1),
         planned("superseded", Code.CARD_NOT_EFFECTIVE, "early superseded expired", is_superseded=1),
         planned("unpriced", Code.UNPRICED, "meters conts", other_meter=1),
-        planned("dearer", Code.PRICE_MISMATCH, "price conts amount meters", dearer=1),
+        planned("overpriced", Code.PRICE_MISMATCH, "price conts amount meters", overpriced=1),
         REFERENCE_CAP,
         LIMIT,
         *FUNDS,

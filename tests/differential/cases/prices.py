@@ -448,7 +448,7 @@ def _capture(case: Case, _: bytes) -> bytes:
         case.key = case._signing_key()
     amount = case.get("amount", 99 if case.get("captured", 50) == 0 else 60)
     meter = names.other if case.get("other_meter") else names.meter
-    used = [(meter, max(1, amount - case.get("dearer")))]
+    used = [(meter, max(1, amount - case.get("overpriced")))]
     if case.get("descending"):
         used = [(b"z" * 16, 1), (b"a" * 16, 1)]
     content = raw.usage(used, names.tier if case.get("tier") else raw.ZERO_ID)
@@ -484,7 +484,7 @@ CAPTURE_PRICED: Final = KindCases(
         set_field("payee frozen", Code.ACCOUNT_FROZEN, "credit.frozen", "credit.frozen"),
         planned("tier", Code.PRICE_NOT_AGREED, "tier conts", tier=1),
         planned("unpriced", Code.UNPRICED, "meters conts", other_meter=1),
-        planned("dearer", Code.PRICE_MISMATCH, "price conts amount", dearer=1),
+        planned("overpriced", Code.PRICE_MISMATCH, "price conts amount", overpriced=1),
         planned("lowered", Code.CAPTURE_LOWERED, "amount", amount=49),
         planned("exceeds", Code.CAPTURE_EXCEEDS_HOLD, "amount", amount=101),
         violation("overflow", Code.AMOUNT_OVERFLOW, "credit.full amount ended", _fill_payee),

@@ -213,7 +213,7 @@ def _meter(case: Case, _: bytes) -> bytes:
     debit, credit, reference, flags = parties(case)
     amount = case.get("amount", 5)
     meter = offered.names.other if case.get("other_meter") else offered.names.meter
-    used = raw.usage([(meter, max(1, amount - case.get("dearer")))])
+    used = raw.usage([(meter, max(1, amount - case.get("overpriced")))])
     content = raw.metered(_named(case, offered), offered.names.model, used)
     source = case.get("source", 1)
     flat = raw.meter(debit, credit, amount, content, reference, flags=flags, source=source)
@@ -245,7 +245,7 @@ METER_QUOTED: Final = KindCases(
         UNIT_MISMATCH,
         *_IN_FORCE,
         planned("unpriced", Code.UNPRICED, "meters conts", other_meter=1),
-        planned("dearer", Code.PRICE_MISMATCH, "price conts amount", dearer=1),
+        planned("overpriced", Code.PRICE_MISMATCH, "price conts amount", overpriced=1),
         planned("exceeds", Code.QUOTE_EXCEEDED, f"{_QUOTE} amount", cap=4),
         REFERENCE_CAP,
         planned("quotes", Code.CAP_EXCEEDED, "quote_cap amount debit.pinned", quote_cap=1),

@@ -61,7 +61,7 @@ def _reprice(case: Case, _: bytes) -> bytes:
         case.wait_ns = CORRECTION_WINDOW_NS + MINUTE_NS
     amount = case.get("amount", _WORTH)
     meter = names.other if case.get("other_meter") else names.meter
-    used = [(meter, amount - case.get("dearer"))]
+    used = [(meter, amount - case.get("overpriced"))]
     if case.get("descending"):
         used = [(b"z" * 16, 1), (b"a" * 16, 1)]
     content = raw.repriced(card, names.model, raw.usage(used))
@@ -95,7 +95,7 @@ REPRICE: Final = KindCases(
         planned("not the provider", Code.NOT_PROVIDER, "foreign_card", foreign_card=1),
         planned("card's unit", Code.UNIT_MISMATCH, "card_unit", card_unit=1),
         planned("unpriced", Code.UNPRICED, "meters conts", other_meter=1),
-        planned("dearer", Code.PRICE_MISMATCH, "price conts meters", dearer=1),
+        planned("overpriced", Code.PRICE_MISMATCH, "price conts meters", overpriced=1),
         planned("no lower", Code.PRICE_NOT_LOWER, "amount", amount=PAID),
         planned("given back before", Code.PRICE_NOT_LOWER, "refunded funds cap payer", refunded=1),
         CAP,

@@ -204,7 +204,7 @@ def test_wrong_citations_change_nothing_in_the_specification(place: int) -> None
 def test_wrong_citations_end_the_kernel(place: int) -> None:
     engine = KernelEngine(Book(SpecEngine).genesis.encode())
     sequence, block = citing_block(Book(lambda _: engine))
-    with pytest.raises(BaseException, match="kernel invariant broken"):
+    with pytest.raises(BaseException, match="kernel invariant violated"):
         engine.kernel.apply(block, 1, wrong_citations(sequence)[place])
     with pytest.raises(KernelBroken):
         engine.kernel.state_digest()
@@ -218,7 +218,7 @@ def test_a_citation_that_contradicts_the_state_ends_the_kernel() -> None:
     block = raw.Block(book.now_ns, (book.envelope(book.bob.key, raw.refund(sequence, 1)),))
     data = block.encode(book.genesis.ledger_id, book.next_sequence)
     right = Citation.decode(engine.postings.of(data))
-    with pytest.raises(BaseException, match="kernel invariant broken"):
+    with pytest.raises(BaseException, match="kernel invariant violated"):
         engine.kernel.apply(data, 1, replace(right, amount=Amount(right.amount + 1)).encode())
 
 

@@ -56,7 +56,7 @@ def test_keys_from_which_nothing_has_grown_leave_at_once(
     assert (book.engine.key(keys[0]) is None) == (rules_version == 3)
     if rules_version == 2:
         book.now_ns += KEY_MEMORY_NS + SECOND_NS
-        assert book.codes(book.alice.key, added(book)) == [Code.CAP_EXCEEDED], "for good"
+        assert book.codes(book.alice.key, added(book)) == [Code.CAP_EXCEEDED], "permanently"
 
 
 def test_what_was_forgotten_never_comes_back(book: Book) -> None:

@@ -56,9 +56,9 @@ def test_a_block_of_another_ledger_says_so() -> None:
     genesis = genesis_for_tests()
     state = State.from_genesis(genesis)
     tick = raw.Envelope(genesis.nodes[0].ledger_key, b"i" * 16, 1 << 62, (raw.tick(),))
-    with pytest.raises(BlockError, match="another ledger"):
+    with pytest.raises(BlockError, match="a different ledger"):
         apply_block(state, raw.Block(5, (tick,)).encode(b"x" * 32, 1))
-    with pytest.raises(BlockError, match="goes on at 1"):
+    with pytest.raises(BlockError, match="expected 1"):
         apply_block(state, raw.Block(5, (tick,)).encode(genesis.ledger_id, 2))
 
 
