@@ -8,7 +8,7 @@ COMMANDS: Final[Panels] = {
     "Trying it out": {
         "demo": Entry(
             "tallystick_demo.app:app",
-            "Watch three nodes settle real usage and survive a leader crash.",
+            "See three nodes settle real usage and survive a leader crash.",
             "cluster",
         ),
     },

@@ -76,7 +76,7 @@ def test_ids_are_ids_in_capitals_and_with_spaces(tmp_path: Path) -> None:
     assert book.accounts == {"shop": AccountEntry(AccountId(TWO), "USD")}
     assert book.account(f" {ONE.hex().upper()}\n") == ONE
     assert book.account(str(UUID(bytes=ONE))) == book.account(f"0x{ONE.hex()}") == ONE
-    with pytest.raises(InvalidArgument, match="32 hexadecimal digits; this has 31"):
+    with pytest.raises(InvalidArgument, match="32 hexadecimal digits; this one has 31"):
         book.account(ONE.hex()[1:])
     with pytest.raises(InvalidArgument, match="did you mean shop"):
         book.account("shpo")
@@ -91,7 +91,7 @@ def test_ids_are_ids_in_capitals_and_with_spaces(tmp_path: Path) -> None:
         ('{"accounts": {"a": {"id": "x"}}}', "accounts.a.id must be an id"),
         ('{"accounts": {"a": {"id": "00112233445566778899aabbccddeeff", "unit": 1}}}', "unit must"),
         ('{"units": {"A": {"id": "x", "exponent": "9"}}}', "units.A.exponent must be a number"),
-        ('{"principals": {"a": 1, "a": 2}}', "principals.a: this key stands here a second time"),
+        ('{"principals": {"a": 1, "a": 2}}', "principals.a: duplicate key"),
         ("", "the file is empty"),
     ],
 )

@@ -82,27 +82,28 @@ def test_what_is_not_an_amount_is_refused(text: str) -> None:
 @pytest.mark.parametrize(
     ("text", "cause"),
     [
-        ("12.00", "no unit. Write the unit: 12.00 EUR"),
-        ("1,000", "no unit. Write the unit: 12.50 EUR"),
+        ("12.00", "no unit. Add the unit: 12.00 EUR"),
+        ("1,000", "no unit. Add the unit: 12.50 EUR"),
         ("1,000 USD", "can mean 1.000 or 1000"),
         ("1.000 EUR-2.X", "can mean 1.000 or 1000"),
         ("20.000 TOKEN", "can mean 20.000 or 20000"),
         (
             "10 USD E3",
-            "names 2 units. Put quotation marks around an amount behind an option: '5 E3'",
+            "contains 2 units. "
+            "Put quotation marks around an amount that is an option's value: '5 E3'",
         ),
         ("5 100", "can mean 5 or 5100"),
-        ("10 usd", "small letters. Write 10 USD"),
-        ("$5", "names no unit"),
-        ("5 \N{EURO SIGN}", "names no unit"),
-        ("-5 USD", "below zero"),
-        ("\N{MINUS SIGN}5 USD", "below zero"),
+        ("10 usd", "lowercase unit symbol. Write 10 USD"),
+        ("$5", "does not identify a unit"),
+        ("5 \N{EURO SIGN}", "does not identify a unit"),
+        ("-5 USD", "is negative"),
+        ("\N{MINUS SIGN}5 USD", "is negative"),
         ("1e3", "scientific notation"),
         ("1E3", "scientific notation"),
         ("5 GBP", "GBP is not in the address book"),
         ("0.005 EUR-2.X", "has 2 decimals"),
         ("9" * 5_000, "too long for an amount: 5,000 characters"),
-        ("\x1b[2J5", "not an amount"),
+        ("\x1b[2J5", "Invalid amount"),
     ],
 )
 def test_a_refusal_names_the_cause(text: str, cause: str) -> None:

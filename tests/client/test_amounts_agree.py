@@ -332,7 +332,7 @@ def refuses_other_units(world: World, name: str, case: Case, symbol: str) -> Non
 # These are named like amounts, but are factors without a unit.
 FACTORS = {"card publish --rate"}
 # Needs a second ledger, so `tests/cluster/test_cross_ledger_payments.py` covers it.
-ABROAD = {"transfer --at-most"}
+CROSS_LEDGER = {"transfer --at-most"}
 
 
 def _amounts(command: Any, path: str) -> Iterator[str]:
@@ -350,4 +350,4 @@ def test_every_amount_is_covered() -> None:
     # These pay no one, or have their tests in tests/gateway.
     ours = entries().keys() - {"demo", "bench", "backup", "gateway"}
     there = {each for name in ours for each in _amounts(load(name), name)}
-    assert there == CASES.keys() | FACTORS | ABROAD
+    assert there == CASES.keys() | FACTORS | CROSS_LEDGER

@@ -71,7 +71,7 @@ def test_a_card_that_prices_more_stays_and_is_named(run: Run) -> None:
 def test_what_is_to_be_superseded_is_never_ignored(run: Run) -> None:
     (first,) = publish(run, {"m": ACME})["cards"]
     (other,) = publish(run, {"n": ACME})["cards"]
-    assert f"did not end {first['card']}" in refused(
+    assert f"does not supersede {first['card']}" in refused(
         run, {"n": ACME}, "--supersedes", first["card"]
     )
     changed = {"n": ACME | {"input_cost_per_token": 3e-6}}
@@ -126,18 +126,18 @@ def test_doubtful_prices_are_not_published_by_mistake(run: Run) -> None:
 
 
 def test_a_name_like_a_formula_is_remarked(run: Run) -> None:
-    assert "takes the name '=1+1' for a formula" in publish(run, {"=1+1": ACME})["notes"][0]
+    assert "would read the name '=1+1' as a formula" in publish(run, {"=1+1": ACME})["notes"][0]
 
 
 def test_the_shortest_notice_can_be_asked_for(run: Run) -> None:
     assert publish(run, {"m": ACME}, "--in", "60")["cards"][0]["new"]
-    assert "Write --in 60" in refused(run, {"n": ACME}, "--in", "30")
+    assert "Pass --in 60" in refused(run, {"n": ACME}, "--in", "30")
 
 
 def test_cards_sold_under_two_names_are_told_apart(run: Run) -> None:
     (first,) = publish(run, {"m": ACME}, "--as", "openai")["cards"]
-    dearer = {"m": ACME | {"input_cost_per_token": 3e-6}}
-    (second,) = publish(run, dearer, "--as", "acme")["cards"]
+    raised = {"m": ACME | {"input_cost_per_token": 3e-6}}
+    (second,) = publish(run, raised, "--as", "acme")["cards"]
     # a card under another provider name is not superseded
     assert second["beside"] == [first["card"]]
     names = {first["card"]: "openai", second["card"]: "acme"}
@@ -165,13 +165,13 @@ def test_a_bill_says_what_people_have_to_know(run: Run) -> None:
     assert "Some tokens may be cache_read" in run(*bill).err
     said = run(*bill, "--null-details-are-none")
     assert said.exit_code == 0, said.err
-    assert "note  the answer is of other; the price is that of m" in said.out
+    assert "note  the response is from other, but was priced as m" in said.out
 
 
 def test_no_cheapest_offer_has_a_reason(run: Run) -> None:
     publish(run, {"m": ACME})
     with Client.from_profile(Path(), key="alice") as client:  # noqa: SIM117 - two subjects
-        with pytest.raises(InvalidArgument, match="the card is not in force then"):
+        with pytest.raises(InvalidArgument, match="the rate card is not in force at that time"):
             client.market("input=1").cheapest()
 
 
@@ -198,7 +198,7 @@ def prices(run: Run, card: str) -> list[str]:
 def test_a_card_has_the_prices_of_the_day_on_which_it_begins(run: Run) -> None:
     date = dated(10)
     said = run(*PUBLISH).json
-    assert f"the book changes these prices on {date}: m." in said["notes"][0]
+    assert f"the catalog changes these prices on {date}: m." in said["notes"][0]
     assert prices(run, said["cards"][0]["card"]) == [str(10**9)]
     said = run(*PUBLISH, "--in", str(11 * 86_400)).json
     assert not said["notes"]
@@ -221,4 +221,4 @@ def test_later_prices_can_be_published_now(run: Run) -> None:
 def test_a_gap_in_the_prices_is_told_and_never_billed(run: Run) -> None:
     bands = {"input_cost_per_token_above_200k_tokens": 3e-6, "input_cost_per_token_flex": 1e-6}
     (note,) = publish(run, {"m": ACME | bands})["notes"]
-    assert "nobody can bill: m output standard above 200000, m input flex above 200000" in note
+    assert "cannot be billed: m output standard above 200000, m input flex above 200000" in note

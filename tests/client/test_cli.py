@@ -135,7 +135,7 @@ def test_money_moves_and_the_last_line_says_so(run: Run) -> None:
     assert by_id == shown
     listed = run("account", "list", "-k", "bob").out
     assert "12.500000001 USD" in listed
-    assert listed.endswith("1 account; this key cannot see the other 1.\n")
+    assert listed.endswith("1 account; this key cannot read the other 1.\n")
 
 
 @pytest.mark.usefixtures("market")
@@ -193,8 +193,8 @@ def test_no_connection_exits_5(
         ("transfer till", 2, ""),
         ("account open --unit USD --name till -k alice", 2, "already"),
         (f"account open --unit USD --name {'ab' * 16} -k alice", 2, "not a name"),
-        ("account freeze shop -k alice", 3, "no such account"),
-        ("show nonsense", 2, "neither"),
+        ("account freeze shop -k alice", 3, "account was not found"),
+        ("show nonsense", 2, "Invalid envelope ID or sequence number"),
         ("nonsense", 2, ""),
     ],
 )
@@ -353,7 +353,7 @@ def test_further_keys(run: Run, tmp_path: Path) -> None:
 @pytest.mark.usefixtures("market")
 def test_recovery(run: Run, tmp_path: Path) -> None:
     added = run(*["key", "add", "vault", "--scope", "recovery", "-k", "alice", "--json"]).json
-    assert "No recovery" in run(*["key", "recovery", "-k", "alice"]).out
+    assert "No key recovery" in run(*["key", "recovery", "-k", "alice"]).out
     assert run(*["key", "veto", "-k", "alice"]).exit_code == 2
     begun = run(*["key", "recover", "alice-2", "--days", "4.5", "-k", "vault", "--json"]).json
     assert tmp_path / begun["key_file"] == tmp_path / "keys" / "alice-2.key"
@@ -485,11 +485,11 @@ def test_what_a_key_may_not_see_is_said_with_advice(run: Run) -> None:
     foreign = run("account", "show", "till", "-k", "bob")
     absent = run("account", "show", "ab" * 16, "-k", "bob")
     assert (foreign.exit_code, absent.exit_code) == (1, 1)
-    assert "with a key of its owner: -k NAME" in foreign.err
+    assert "use one of the owner's keys: -k NAME" in foreign.err
     assert len(foreign.err) == len(absent.err)
     operator = run("account", "show", "till", "-k", "operator", "--json")
     assert operator.json["error"]["code"] == "ACCESS_DENIED"
-    assert "a key of scope OPERATE reads no accounts" in operator.err
+    assert "a key of scope OPERATE cannot read accounts" in operator.err
 
 
 @pytest.mark.usefixtures("market")
@@ -505,7 +505,7 @@ def test_the_unit_of_a_foreign_account_is_taken_from_the_book_or_the_line(
     assert run("account", "add", "bobs", account, "-k", "alice").exit_code == 0
     assert run("issue", "shop", "5", "-k", "alice").out.startswith("envelope")
     ran = run("issue", "bobs", "5", "-k", "alice")
-    assert (ran.exit_code, "Name the unit" in ran.err) == (2, True)
+    assert (ran.exit_code, "Specify the unit" in ran.err) == (2, True)
     assert run("account", "add", "bobs", account, "--unit", "USD").exit_code == 0
     assert run("issue", "bobs", "5", "-k", "alice").exit_code == 0
     assert run("issue", "bobs", "5", "USD", "-k", "alice").exit_code == 0
@@ -523,7 +523,7 @@ def test_an_issuer_burns_its_own_and_lends(run: Run) -> None:
     assert run("transfer", "shop", "till", "3 USD", "-k", "bob").exit_code == 0
     assert "credit limit" in run("account", "show", "shop", "-k", "bob").out
     ran = run("credit", "shop", "2 USD", "-k", "alice")
-    assert (ran.exit_code, "uses more" in ran.err) == (3, True)
+    assert (ran.exit_code, "owes more" in ran.err) == (3, True)
     assert run("credit", "shop", "3 USD", "-k", "alice", "--json").json["amount"] == "3000000000"
 
 
@@ -557,7 +557,7 @@ def test_an_audit_is_told_of_two_signed_logs(tmp_path: Path) -> None:
         file.write_text(note((5, root * 32)).encode())
     history = History.from_genesis(GENESIS)
     assert roots_of(read_signed(files[:2], history)) == {5: b"\x01" * 32}
-    with pytest.raises(CommandFailed, match="nodes have signed two logs"):
+    with pytest.raises(CommandFailed, match="nodes have signed two conflicting logs"):
         roots_of(read_signed(files, history))
 
 
@@ -596,4 +596,4 @@ def test_keys_and_genesis_from_scratch(run: Run) -> None:
     assert run("node", "renew", "genesis.bin", "--authority", "authority").exit_code == 1
     assert run("node", "run", "nowhere").exit_code == 1
     added = run("node", "init", "node-4", "--raft-id", "4", "--genesis", "genesis.bin")
-    assert "Others join later" in added.err
+    assert "joins with an invitation" in added.err

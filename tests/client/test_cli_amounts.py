@@ -53,7 +53,7 @@ def test_an_amount_of_another_unit_is_refused_everywhere(run: Run) -> None:
         refused = run(*line.split())
         assert (refused.exit_code, refused.out) == (2, ""), line
         assert f"{holder}, not EUR." in refused.err, refused.err
-    assert "Gave back 5.00 USD" in run("refund", str(paid), "5 USD").out
+    assert "Refunded 5.00 USD" in run("refund", str(paid), "5 USD").out
 
 
 @pytest.mark.usefixtures("market")
@@ -75,7 +75,7 @@ def test_an_option_beside_an_amount_is_in_its_unit(run: Run) -> None:
     assert run(*make, "9 USD", "--cap", "2.50", "--json").json["cap"] == "2500000000"
     assert run(*make, "9", "--cap", "2", "--json").json["cap"] == "2"
     steps = run(*make, "9 USD", "--cap", "2500000000")
-    assert (steps.exit_code, "more than AMOUNT" in steps.err) == (2, True)
+    assert (steps.exit_code, "exceeds AMOUNT" in steps.err) == (2, True)
 
 
 @pytest.mark.usefixtures("market")
@@ -93,8 +93,8 @@ def test_a_refusal_says_what_to_do(run: Run) -> None:
         assert said in refused.err, refused.err
         assert "Record 0" not in refused.err
     unknown = run("refund", "9999", "1 USD", "-k", "bob")
-    assert (unknown.exit_code, "So its unit is not known" in unknown.err) == (2, True)
-    assert "keys here are alice, bob, operator" in run("dispute", "list").err
+    assert (unknown.exit_code, "Cannot determine the unit" in unknown.err) == (2, True)
+    assert "Available keys: alice, bob, operator" in run("dispute", "list").err
 
 
 @pytest.mark.usefixtures("market")

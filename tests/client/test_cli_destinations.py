@@ -36,11 +36,16 @@ def test_lists_and_envelopes_show_the_destination(run: Run, holds: list[tuple[st
 
 def test_a_payee_captures_or_gives_back(run: Run, holds: list[tuple[str, int]]) -> None:
     paid, back, plain = (hold for hold, _ in holds)
-    assert "no destination" in run("capture", plain, "1", "USD", "--delivered", "7").err
+    assert (
+        "no cross-ledger destination" in run("capture", plain, "1", "USD", "--delivered", "7").err
+    )
     done = run("capture", paid, "1", "USD", "--delivered", "7", "--json").json
     assert done["final"]
     shown = run("show", str(done["receipt"]["sequence"]), "-k", "bob").out
     assert f"for paying {SAID} (record 7 there)" in shown
-    for hold, reason, said in ((back, "10", "the route is closed"), (plain, "77", "number 77")):
+    for hold, reason, said in (
+        (back, "10", "the route is closed"),
+        (plain, "77", "unknown reason code 77"),
+    ):
         done = run("release", hold, "--reason", reason, "--json").json
         assert f"reason: {said}" in run("show", str(done["receipt"]["sequence"]), "-k", "bob").out

@@ -22,7 +22,7 @@ def test_the_key_of_the_accounts_owner_is_taken(run: Run) -> None:
     hold = run("reserve", "till", "shop", "5 USD", "--json").json["hold"]
     assert "2.00 USD" in run("capture", hold, "2 USD").out
     assert "Using the key bob" in run("release", hold).err
-    assert "Gave back 1.00 USD" in run("refund", str(sequence), "1 USD").out
+    assert "Refunded 1.00 USD" in run("refund", str(sequence), "1 USD").out
     assert "Issued 1.00 USD to shop" in run("issue", "shop", "1 USD").out
     assert "shop can spend" in run("account", "show", "shop").out
     assert run("account", "list").out.endswith("2 accounts.\n")
@@ -44,7 +44,7 @@ def test_without_the_owners_key_the_missing_one_is_named(run: Run, tmp_path: Pat
         refused = run("transfer", name, "shop", "5 USD")
         assert refused.exit_code == 3
         assert f"No key in keys/ belongs to the owner of {name}." in refused.err
-        assert f"Add that key: -k {owner}." in refused.err
+        assert f"Pass the owner's key: -k {owner}." in refused.err
 
 
 def test_keys_have_names_everywhere(run: Run) -> None:
@@ -68,7 +68,7 @@ def test_keys_have_names_everywhere(run: Run) -> None:
 
 def test_a_misspelt_kind_is_told_from_the_right_ones(run: Run) -> None:
     refused = run("history", "till", "--kind", "transfr")
-    assert "no kind 'transfr'; did you mean TRANSFER?" in refused.err
+    assert "Unknown kind 'transfr'; did you mean TRANSFER?" in refused.err
     assert ", RESERVE," in refused.err
 
 
@@ -81,19 +81,19 @@ def test_no_number_is_too_large_for_an_answer(run: Run) -> None:
 
 def test_a_sequence_number_is_not_hexadecimal(run: Run) -> None:
     refused = run("show", "0x10")
-    assert (refused.exit_code, "neither an envelope id nor" in refused.err) == (2, True)
+    assert (refused.exit_code, "Invalid envelope ID or sequence" in refused.err) == (2, True)
 
 
 def test_a_terminal_of_another_encoding_gets_an_answer(run: Run) -> None:
     for line in ("name add model zo\udceb -k bob", "name list model zo\udceb"):
         refused = run(*line.split())
-        assert (refused.exit_code, "not text in UTF-8" in refused.err) == (2, True)
+        assert (refused.exit_code, "not valid UTF-8" in refused.err) == (2, True)
 
 
 def test_a_limit_of_an_owner_key_is_explained(run: Run) -> None:
     refused = run("limit", "set", "3 USD", "--of-key", "alice")
     assert refused.exit_code == 3
-    assert "limits are for SPEND keys" in refused.err
+    assert "Key limits apply to SPEND keys" in refused.err
     assert "tallystick key add NAME --scope spend" in refused.err
 
 
@@ -103,7 +103,7 @@ def test_a_bare_seed_that_the_ledger_knows_is_enough(run: Run, tmp_path: Path) -
     bare.write_text(seed)
     bare.chmod(0o600)
     unknown = run("account", "open", "--unit", "USD", "--name", "carols", "-k", "carol")
-    assert (unknown.exit_code, "names no principal" in unknown.err) == (6, True)
+    assert (unknown.exit_code, "has no principal" in unknown.err) == (6, True)
     assert run("principal", "new", "carol").exit_code == 0
     bare.write_text(seed)
     assert (

@@ -77,7 +77,7 @@ async def test_a_payee_that_serves_under_it_is_paid(market: Market) -> None:
     ) as served:
         await served.observe(40)
     assert await market.client.accounts.balance(market.payee_account, signer=market.payee) == 40
-    with pytest.raises(InvalidArgument, match="no sizing"):
+    with pytest.raises(InvalidArgument, match="sizing cannot be used"):
         reserve(market, sizing=WorstCase())
 
 
@@ -85,8 +85,8 @@ async def test_older_rules_are_named_as_the_cause() -> None:
     async with FakeCluster(genesis=make_genesis(3, rules_version=2)) as cluster:
         market = await populate(cluster)
         async with market.client as client:
-            with pytest.raises(RecordRefused, match="needs rules version 3") as caught:
+            with pytest.raises(RecordRefused, match="requires rules version 3") as caught:
                 await reserve(market)
             assert "tallystick rules" in caught.value.advice
-            with pytest.raises(RecordRefused, match="needs rules version 3"):
+            with pytest.raises(RecordRefused, match="requires rules version 3"):
                 await client.holds.release(bytes(16), reason=ReturnReason.BUSY)

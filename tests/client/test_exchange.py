@@ -79,7 +79,7 @@ async def test_a_quote_is_taken_until_it_is_used_up(market: Market) -> None:
     with pytest.raises(errors.QuoteRefused) as caught:
         await client.exchange(market.payer_account, desk.wallet, 4, quote=quote)
     assert caught.value.code == "QUOTE_EXCEEDED"
-    with pytest.raises(errors.InvalidArgument, match="gives nothing"):
+    with pytest.raises(errors.InvalidArgument, match="rounds down to zero"):
         quote.output_of(0)
     market.cluster.clock.now_ns += 2 * LIFE_NS
     with pytest.raises(errors.QuoteRefused) as late:
@@ -100,9 +100,9 @@ async def test_others_and_forged_quotes_are_refused(market: Market) -> None:
     strange = desk.quote(taker=market.payee.principal)
     with pytest.raises(errors.QuoteNotFound):
         await client.exchange(market.payer_account, desk.wallet, 2, quote=strange)
-    dear = desk.quote(cap=10**6)
+    expensive = desk.quote(cap=10**6)
     with pytest.raises(errors.MakerCannotPay) as poor:
-        await client.exchange(market.payer_account, desk.wallet, 1_000, quote=dear)
+        await client.exchange(market.payer_account, desk.wallet, 1_000, quote=expensive)
     assert poor.value.retryable
 
 
@@ -166,7 +166,7 @@ def test_on_the_command_line(run: Run) -> None:
     quote = run(*sign, "--rate", "10 TOK=3 USD").out.splitlines()[-1]
     assert run("quote", "check", quote).exit_code == 0
     assert run("quote", "show", quote, "--json").json["cap"] == "3000"
-    assert "1000 steps" in run("quote", "show", quote).out
+    assert "1000 minor units" in run("quote", "show", quote).out
     assert run("quote", "check", quote[:-1] + ("0" if quote[-1] != "0" else "1")).exit_code == 2
     take = ["exchange", "till", "wallet", "6", "USD", "--quote", quote, "-k", "alice"]
     ran = run(*take)

@@ -20,8 +20,7 @@ async def test_missing_money_is_named(market: Market, tmp_path: Path) -> None:
     assert (error.needed, error.account) == (2_000_000, market.payer_account)
     assert error.message == "The balance is too low."
     assert error.details == (
-        f"The account {market.payer_account.hex()} does not have 2000000 of its unit's smallest "
-        "steps."
+        f"The account {market.payer_account.hex()} does not have 2000000 minor units."
     )
     book = load_book(tmp_path)
     book.units["TOKEN"] = UnitEntry(market.unit, 3)
@@ -43,10 +42,10 @@ async def test_missing_money_is_named(market: Market, tmp_path: Path) -> None:
         with pytest.raises(errors.FundsHeld) as held:
             await client.transfer(*accounts, 2)
         assert held.value.details == (
-            "The account payer.token has 0.002 TOKEN, but holds pin a part of it."
+            "The account payer.token has 0.002 TOKEN, but part of it is reserved by holds."
         )
         assert held.value.message == (
-            "The balance is too low for 0.002 TOKEN while other requests run."
+            "The balance is too low for 0.002 TOKEN while other requests are in progress."
         )
         (tmp_path / "tallystick-book.json").write_text("{")
         # not an error about a damaged address book
@@ -110,7 +109,7 @@ async def test_no_address_and_no_id_is_shown_to_customers(market: Market) -> Non
     async with market.new_client() as client:
         with pytest.raises(errors.ConnectionFailed) as unreachable:
             await client.transfer(*accounts, 1, deadline_s=0.2)
-    assert unknown.value.message == "Whether this was paid is not certain yet."
+    assert unknown.value.message == "The outcome of this payment is not known yet."
     assert unknown.value.envelope_id.hex() in unknown.value.details
     assert unreachable.value.message == "Payments are not available at the moment."
     assert "127.0.0.1:" in unreachable.value.details

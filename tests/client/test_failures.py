@@ -268,7 +268,7 @@ async def test_too_late_says_if_it_has_waited_for_room(market: Market, waited: b
     market.cluster.nodes[0].manners.extend([Manner.OVERLOADED] * waited)
     with pytest.raises(errors.TooLate) as caught:
         await market.client.submit(stored)
-    assert ("no room for it in time" in str(caught.value)) == waited
+    assert ("no capacity for it in time" in str(caught.value)) == waited
 
 
 async def test_an_expired_envelope_is_told_the_same_way_each_time(market: Market) -> None:
@@ -401,7 +401,7 @@ async def test_an_envelope_of_a_stranger_needs_its_principal_to_be_looked_up(
         receipt = await relay.submit(stored.envelope)
         assert receipt.duplicate
         payer = market.payer
-        with pytest.raises(errors.AccessDenied, match="for keys of the principal that signed"):
+        with pytest.raises(errors.AccessDenied, match="only the signing principal's keys"):
             await relay.get_envelope(stored.envelope_id, principal=payer.principal)
         info = await relay.get_envelope(stored.envelope_id, signer=payer)
         assert info.receipt is not None

@@ -28,11 +28,14 @@ def test_principals_and_accounts_are_made_together(cluster: FakeCluster, run: Ru
 @pytest.mark.parametrize(
     ("line", "told"),
     [
-        ("principal new a b --key-file x.key", "One key file is for one principal"),
-        ("principal new a zoë", "cannot be a name"),
-        ("account open a b --unit USD --name x", "its own key"),
-        ("account open a --unit USD -k b", "its own key"),
-        (f"account open --unit {'ab' * 16}", "needs a name"),
+        (
+            "principal new a b --key-file x.key",
+            "--key-file cannot be used with multiple principals",
+        ),
+        ("principal new a zoë", "Invalid address book name"),
+        ("account open a b --unit USD --name x", "cannot share a --name"),
+        ("account open a --unit USD -k b", "cannot be combined with --key"),
+        (f"account open --unit {'ab' * 16}", "Missing account name"),
     ],
 )
 def test_what_does_not_go_together_is_said(run: Run, line: str, told: str) -> None:

@@ -62,7 +62,7 @@ def test_a_cluster_keeps_what_it_was_made_with(run: Run, tmp_path: Path) -> None
     ):
         refused = run("cluster", "up", "--dir", "one", option, str(other))
         assert refused.exit_code == 2
-        assert f"was made with {option} {there}, which cannot change" in refused.err
+        assert f"was created with {option} {there}, which cannot be changed" in refused.err
 
 
 def test_a_reference_outlives_a_quarter(run: Run, tmp_path: Path) -> None:

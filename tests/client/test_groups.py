@@ -22,7 +22,7 @@ def test_help_shows_the_panels(run: Run, option: str) -> None:
     assert shown.exit_code == 0
     titles = [line.split("─")[1].strip() for line in shown.out.splitlines() if line[:1] == "╭"]
     assert titles == ["Options", *panels()]
-    assert "Pay from" in run("transfer", option).out
+    assert "account to pay from" in run("transfer", option).out
 
 
 @pytest.mark.parametrize(

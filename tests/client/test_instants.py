@@ -127,5 +127,5 @@ def test_what_is_printed_can_be_typed(name: str) -> None:
 
 @pytest.mark.parametrize("name", ["", "Berlin", "../etc/passwd", "Europe/Berlin\0"])
 def test_an_unknown_zone_is_refused(name: str) -> None:
-    with pytest.raises(InvalidArgument, match="no time zone"):
+    with pytest.raises(InvalidArgument, match="Unknown time zone"):
         parse_zone(name)

@@ -85,7 +85,7 @@ def test_each_field_of_an_introduction_is_signed() -> None:
     content = json.loads(one.text)
     assert Introduction.parse(json.dumps(content, indent=8, sort_keys=True)) == one
     for name in content.keys() - {"format", "signature", "key"}:
-        with pytest.raises(InvalidArgument, match="did not sign"):
+        with pytest.raises(InvalidArgument, match="was not signed by"):
             Introduction.parse(json.dumps(content | {name: content[name] * 2 or "x"}))
     with pytest.raises(InvalidArgument, match=introductions.FORMAT):
         Introduction.parse(offers.sign_offers([], KEY))
@@ -114,7 +114,7 @@ def test_its_signer_cannot_put_just_anything_into_one(changes: dict) -> None:
 def test_a_name_keeps_its_meaning(home: Path) -> None:
     first = made()
     said = introduce(home, first)
-    assert f"fingerprint {first.fingerprint} Noted shop@north." in said
+    assert f"fingerprint {first.fingerprint} Added shop@north." in said
     introduce(home, first)
     for other, what in (
         (made(account=b"b" * 16), "account"),
@@ -123,9 +123,9 @@ def test_a_name_keeps_its_meaning(home: Path) -> None:
         (made(THIRD), "ledger"),
     ):
         assert other.fingerprint != first.fingerprint
-        assert f"another {what}." in introduce(home, other, "--as", "shop@north", exit_code=2)
+        assert f"a different {what}." in introduce(home, other, "--as", "shop@north", exit_code=2)
     said = introduce(home, made(THIRD), "--as", "b@north", "--replace", exit_code=2)
-    assert "north is another ledger" in said
+    assert "the name north for a different ledger" in said
     assert RemoteAddressBook(home).payees() == {"shop@north": first}
     introduce(home, made(account=b"b" * 16), "--replace")
     assert RemoteAddressBook(home).get("shop@north").account == b"b" * 16
@@ -136,21 +136,23 @@ def test_agents_are_here_and_payees_elsewhere(home: Path) -> None:
     units, accounts = {"CNY": UnitEntry(b"u" * 16, 2)}, {"taken": AccountEntry(b"t" * 16)}
     AddressBook(home / FILE_NAME, units, accounts).save()
     for introduction, name, why in (
-        (made(), "shop", "has an @"),
-        (made(), "../a@b", "cannot be a name"),
+        (made(), "shop", "must contain @"),
+        (made(), "../a@b", "Invalid address book name"),
         (made(HERE), "shop", "no URL"),
-        (made(HERE, url=URL), "shop@south", "has no @"),
-        (made(HERE, url=URL), "taken", "another account"),
+        (made(HERE, url=URL), "shop@south", "must not contain @"),
+        (made(HERE, url=URL), "taken", "a different account"),
         (made(HERE, url=URL, exponent=9), "shop", "9 decimals"),
     ):
         assert why in introduce(home, introduction, "--as", name, exit_code=2)
     # A payee must not be added as a relayer by accident, since relayers receive all payments.
-    assert "of an agent" in introduce(home, made(HERE, url=URL), exit_code=2)
-    assert "as an agent" in introduce(home, made(HERE, url=URL), "--as", "shop")
-    assert "another URL" in introduce(home, made(HERE, url=f"{URL}:1"), "--as", "shop", exit_code=2)
+    assert "for a relayer" in introduce(home, made(HERE, url=URL), exit_code=2)
+    assert "as a relayer" in introduce(home, made(HERE, url=URL), "--as", "shop")
+    assert "a different URL" in introduce(
+        home, made(HERE, url=f"{URL}:1"), "--as", "shop", exit_code=2
+    )
     assert "0 payees on other ledgers, 1 agent." in tallystick("introduce", "-p", home)
     (home / "introductions/shop.json").write_text("{}")
-    with pytest.raises(ConfigurationError, match=r"shop\.json is damaged"):
+    with pytest.raises(ConfigurationError, match=r"shop\.json is corrupt"):
         RemoteAddressBook(home).agents()
 
 
@@ -171,13 +173,13 @@ def test_former_nodes_cannot_introduce_another_past(story: Story, home: Path) ->
     introduce(home, made(file), "--as", "a@old")
     introduce(home, made(forged.genesis), "--as", "older@old")
     for name in ("b@old", "b@alias", "a@old"):
-        assert "other nodes" in introduce(home, other, "--as", name, exit_code=2)
+        assert "different nodes" in introduce(home, other, "--as", name, exit_code=2)
 
 
 def test_a_unit_has_one_symbol_and_one_count_of_decimals(home: Path) -> None:
     introduce(home, made())
     said = introduce(home, made(account=b"b" * 16, exponent=4), "--as", "b@north", exit_code=2)
-    assert "CNY with 4 decimals, but shop@north as CNY with 2" in said
+    assert "CNY with 4 decimals, but shop@north defines it as CNY with 2" in said
 
 
 def test_ledgers_that_a_hold_cannot_tell_apart(home: Path) -> None:
@@ -187,7 +189,7 @@ def test_ledgers_that_a_hold_cannot_tell_apart(home: Path) -> None:
     introduce(home, made(one), "--as", "shop@alias")
     assert "probably forged" in introduce(home, made(twin), "--as", "a@twin", exit_code=2)
     (home / "genesis.bin").write_bytes(twin.encode())
-    assert "like that of your own" in introduce(home, made(one), exit_code=2)
+    assert "same prefix as your own" in introduce(home, made(one), exit_code=2)
 
 
 def test_a_text_as_read_from_a_file_of_windows() -> None:

@@ -231,7 +231,7 @@ def test_the_environment_wins_and_is_enough(
 def test_a_profile_is_looked_for_in_this_order(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    with pytest.raises(errors.ConfigurationError, match="No ledger is named") as caught:
+    with pytest.raises(errors.ConfigurationError, match="No profile found") as caught:
         load_profile()
     assert "tallystick cluster up" in caught.value.advice
     (tmp_path / "tallystick-cluster").mkdir()
@@ -259,10 +259,10 @@ def test_an_authority_is_read_as_people_save_it(tmp_path: Path) -> None:
     ca.write_bytes(AUTHORITY.replace("\n", "\r\n").encode("utf-16"))
     assert load_profile().trusted() == AUTHORITY.encode()
     ca.write_bytes(b"0\x82\x01\x99")  # DER
-    with pytest.raises(errors.ConfigurationError, match=r"ca\.pem has no certificate in PEM"):
+    with pytest.raises(errors.ConfigurationError, match=r"ca\.pem contains no PEM certificate"):
         load_profile().trusted()
     ca.write_text(AUTHORITY[:40])
-    with pytest.raises(errors.ConfigurationError, match=r"ca\.pem is cut off"):
+    with pytest.raises(errors.ConfigurationError, match=r"ca\.pem is truncated"):
         load_profile().trusted()
 
 
@@ -294,9 +294,9 @@ def test_all_variables_are_known() -> None:
         ('endpoints = ["a:1"]\nca = "c"\ngenesis = "g"\ncolour = "red"\n', "colour"),
         ('endpoint = ["a:1"]\nca = "c"\n', "line 1: endpoint is unknown; did you mean endpoints"),
         ("endpoints = 7\n", "line 1: endpoints must be a list"),
-        ("\nca = 7\n", "line 2: ca must be text in quotes, not 7"),
-        ("endpoints = [", r"tallystick\.toml is not usable: line 1, column 14: a value is missing"),
-        ("endpoints = " + "[" * 5_000, "not usable"),
+        ("\nca = 7\n", "line 2: ca must be a string in quotes, not 7"),
+        ("endpoints = [", r"Invalid profile .*tallystick\.toml: line 1, column 14: missing or"),
+        ("endpoints = " + "[" * 5_000, "Invalid profile"),
     ],
 )
 def test_a_wrong_profile_says_which_line(tmp_path: Path, line: str, complaint: str) -> None:
@@ -336,12 +336,12 @@ def test_clients_that_cannot_work_are_refused() -> None:
         AsyncClient([], genesis, tls=None)
     with pytest.raises(errors.ConfigurationError, match="valid_for_s"):
         AsyncClient(["a:1"], genesis, tls=None)
-    with pytest.raises(errors.ConfigurationError, match="no genesis"):
+    with pytest.raises(errors.ConfigurationError, match="Invalid genesis"):
         AsyncClient(["a:1"], b"short", tls=None)
-    with pytest.raises(errors.ConfigurationError, match="does not say whose key"):
+    with pytest.raises(errors.ConfigurationError, match="key's principal is unknown"):
         AsyncClient(["a:1"], make_genesis(), tls=None, signer=SigningKey(SEED))
     client = AsyncClient(["a:1"], make_genesis(), tls=None)
-    with pytest.raises(errors.ConfigurationError, match="no key"):
+    with pytest.raises(errors.ConfigurationError, match="no signing key"):
         client.draft()
 
 

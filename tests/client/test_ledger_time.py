@@ -97,7 +97,7 @@ async def test_an_envelope_of_ones_own_is_too_late_and_the_next_is_not(market: M
         draft.add(Transfer(market.payer_account, market.payee_account, 1))
         return draft.seal()
 
-    with pytest.raises(errors.TooLate, match="Call again") as caught:
+    with pytest.raises(errors.TooLate, match="Retry the call") as caught:
         await market.client.submit(payment())
     assert caught.value.retryable
     assert "UTC" in caught.value.message
@@ -117,4 +117,4 @@ async def test_who_has_written_enough_for_today_hears_when_to_come_back(market: 
     error = waiting.future.exception()
     assert isinstance(error, errors.Overloaded)
     assert error.retry_after_s == 7_200
-    assert "can continue at " in error.message
+    assert "which resets at " in error.message

@@ -97,7 +97,7 @@ async def test_names_are_listed_by_kind_and_prefix_and_registered_once(market: M
     assert (only.text, only.owner, only.kind) == ("m-small", market.payee.principal, NameKind.MODEL)
     assert await client.get_names([only.id, NameId(b"\x01" * 16)]) == {only.id: only}
     assert await client.names(NameKind.LABEL) == []
-    with pytest.raises(errors.InvalidArgument, match="has 300 bytes"):
+    with pytest.raises(errors.InvalidArgument, match="is 300 bytes"):
         await client.names(NameKind.MODEL, "x" * 300)
 
 
@@ -179,7 +179,7 @@ async def test_a_card_takes_a_model_by_its_name(market: Market) -> None:
     usage = listed.served("m-small", parse_usage("input=1000"))
     assert listed.price("m-small", usage, now_ns) == listed.price(model, usage, now_ns)
     assert listed.terms("m-small") == listed.terms(model.hex()) == listed.terms(model)
-    with pytest.raises(errors.InvalidArgument, match="no models called 'm-large'"):
+    with pytest.raises(errors.InvalidArgument, match="no models named 'm-large'"):
         listed.terms("m-large")
 
 
@@ -195,9 +195,9 @@ async def test_one_text_is_a_list_of_one_and_not_its_letters(market: Market) -> 
 async def test_two_meters_of_one_name_are_no_price(market: Market) -> None:
     shop = await Shop.open(market)
     other = await market.client.register_name(NameKind.METER, "output")
-    dear = Price(NO_CARD, shop.name(NameKind.MODEL, "m-small"), other.id, 90_000_000)
+    expensive = Price(NO_CARD, shop.name(NameKind.MODEL, "m-small"), other.id, 90_000_000)
     listed = await _listed(
-        market, await shop.publish([shop.line("m-small", "output", 1_000_000), dear])
+        market, await shop.publish([shop.line("m-small", "output", 1_000_000), expensive])
     )
     with pytest.raises(Unpriced) as caught:
         listed.served(listed.model("m-small"), Usage({Meter.OUTPUT: 1}))
@@ -361,7 +361,7 @@ async def test_more_lines_than_a_card_can_have_are_refused(market: Market) -> No
 
 async def test_a_service_follows_price_changes(market: Market) -> None:
     shop = await Shop.open(market)
-    with pytest.raises(Unpriced, match="no published card"):
+    with pytest.raises(Unpriced, match="not on any of this provider's rate cards"):
         await market.client.cards.current(market.payee, "m-small")
     first = await _small_card(shop)
     found = await market.client.cards.current(market.payee, "m-small")

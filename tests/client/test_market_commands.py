@@ -90,7 +90,7 @@ def test_a_card_is_published_out_of_a_book_once(run: Run) -> None:
 @pytest.mark.usefixtures("market")
 def test_what_cannot_be_published_is_said(run: Run) -> None:
     unknown = run(*PUBLISH, "--provider", "openai", "--model", "no-such-model")
-    assert (unknown.exit_code, "no prices of openai for no-such-model" in unknown.err) == (2, True)
+    assert (unknown.exit_code, "no openai prices for no-such-model" in unknown.err) == (2, True)
     assert run(*PUBLISH, "--provider", "nobody").exit_code == 1
     elsewhere = run(*PUBLISH, "--provider", "openai", "--model", "gpt-5-nano", "--unit", "EUR")
     assert "decimals" in elsewhere.err
@@ -163,10 +163,10 @@ def test_offers_say_why_they_have_no_price(run: Run) -> None:
     _published(run, "gpt-5-nano")
     asked = ["market", "--usage", "input=10,web_search=1", "-k", "alice"]
     (early,) = run(*asked, "--json").json["offers"]
-    assert early["why"].endswith("the card is not in force then")
+    assert early["why"].endswith("the rate card is not in force at that time")
     later = run(*asked, "--at", "2100-01-01T00:00:00Z")
     assert later.out.splitlines()[-1].startswith("None of 1 offers has a price")
-    assert "web_search: no line for this model and meter" in later.out
+    assert "web_search: no price line matches this model, meter" in later.out
     assert (
         run("market", "--provider", "bob", "-k", "alice")
         .out.splitlines()[-1]

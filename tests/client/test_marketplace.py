@@ -56,10 +56,10 @@ def test_the_template_is_a_plan(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("old", "new", "told"),
     [
-        ("[names]", "[names", "line 2, column 7: a ] is missing here"),
+        ("[names]", "[names", "line 2, column 7: missing ] after the section name"),
         ("meters =", "words =", "line 3: names.words is unknown"),
         ("meters =", "meter =", "line 3: names.meter is unknown; did you mean meters?"),
-        ('["input"]', "[7]", "line 3: names.meters[0] must be text in quotes, not 7"),
+        ('["input"]', "[7]", "line 3: names.meters[0] must be a string in quotes, not 7"),
         ('["input"]', '"input"', 'line 3: names.meters must be a list: ["input"]'),
         ('["input"]', '["in\\u0000put"]', "line 3: names.meters[0] cannot be registered"),
         ("decimals = 2", "decimals = 19", "line 6: units.USD.decimals must be less than"),
@@ -69,18 +69,18 @@ def test_the_template_is_a_plan(tmp_path: Path) -> None:
         ("decimals = 2", "", "line 5: units.USD.decimals is missing"),
         ("[units.USD]", "[units.usd]", "line 5: units.usd must have a symbol"),
         ('"10.50"', "10.50", "line 13: business-units.budgets.USD must be an amount in quotes"),
-        ('"10.50"', '"10.505"', "line 13: business-units.budgets.USD is not an amount"),
-        ('"10.50"', '"-1"', "below zero"),
-        ('"10.50"', '"1,000"', "begin decimals with a point"),
+        ('"10.50"', '"10.505"', "line 13: business-units.budgets.USD is not a valid amount"),
+        ('"10.50"', '"-1"', "is negative"),
+        ('"10.50"', '"1,000"', "use a point for decimals"),
         ('"10.50"', '"10 EUR"', "line 13: business-units.budgets.USD"),
-        ("USD =", "EUR =", "line 13: business-units.budgets.EUR is in a unit that"),
+        ("USD =", "EUR =", "line 13: business-units.budgets.EUR uses a unit that"),
         (
             "budgets =",
             "budget =",
             "line 13: business-units.budget is unknown; did you mean budgets",
         ),
-        ('["buyer"]', '["lab"]', "two principals are called lab"),
-        ('["buyer"]', '["Buyer 1"]', "line 12: business-units.names[0] must have 1 to 32 letters"),
+        ('["buyer"]', '["lab"]', "duplicate principal name lab"),
+        ('["buyer"]', '["Buyer 1"]', "line 12: business-units.names[0] must be 1 to 32 characters"),
         ("[labs]", "[shops]", "line 8: shops is unknown"),
         ("[units.USD]", "[unit.USD]", "line 5: unit is unknown; did you mean units?"),
         (SMALL, "", "units is missing"),
@@ -130,7 +130,7 @@ def test_a_plan_takes_no_name_from_others(run: Run, cluster: FakeCluster) -> Non
     before = len(cluster.ledger.state.principals)
     refused = run("marketplace", "set-up")
     assert refused.exit_code == 2
-    assert "lab.USD is in the address book already" in refused.err
+    assert "lab.USD is already in the address book" in refused.err
     assert len(cluster.ledger.state.principals) == before
 
 

@@ -202,7 +202,7 @@ def test_a_kept_file_that_is_none(story: Story, tmp_path: Path) -> None:
     other = replace(file, steps=file.steps[2:])
     for text in ("nonsense", other.encode(), MembersFile(Ledger(quorum=2).genesis).encode()):
         path.write_text(text)
-        with pytest.raises(ConfigurationError, match="does not say who the nodes are"):
+        with pytest.raises(ConfigurationError, match="Invalid members file"):
             client_of(ledger.genesis, DEAD, home=tmp_path)
 
 

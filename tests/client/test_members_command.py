@@ -38,7 +38,7 @@ def test_a_profile_takes_a_file_and_never_goes_back(story: Story, home: Path) ->
     assert "nodes from now on" in run(home, "members", "take", older)
     assert "nodes 3, 4, 5 left 1, 2" in run(home, "members", "take", newest)
     for known in (older, newest):
-        assert "knows all that already" in run(home, "members", "take", known)
+        assert "is already up to date" in run(home, "members", "take", known)
     assert kept.read_text() == file.encode()
 
 
@@ -51,10 +51,10 @@ def test_a_profile_takes_nobody_s_other_past(story: Story, home: Path) -> None:
     forged = MembersFile(fork.genesis, (fork.step(LEARNER, 7, 1, by=(1, 2, 3)),))
     forged.verify(ledger.genesis)
     said = run(home, "members", "take", write(home / "forged", forged), exit_code=1)
-    assert "contradicts what this profile knows" in said
+    assert "contradicts this profile's membership history" in said
     for wrong in (MembersFile(genesis_of(quorum=2)), MembersFile(file.genesis, file.steps[2:])):
         said = run(home, "members", "take", write(home / "wrong", wrong), exit_code=2)
-        assert "does not say who the nodes are" in said
+        assert "Invalid members file" in said
 
 
 def test_receipts_of_later_nodes(story: Story, home: Path) -> None:
@@ -64,7 +64,7 @@ def test_receipts_of_later_nodes(story: Story, home: Path) -> None:
         path.write_text(receipt.encode())
     run(home, "verify", receipts[0])
     said = run(home, "verify", receipts[1], exit_code=1)
-    assert "cannot be checked" in said
+    assert "Cannot verify" in said
     assert "add --members FILE" in said
     members = write(home / "members", file)
     assert "by 3 of 3 nodes" in run(home, "verify", receipts[1], "--members", members)

@@ -180,7 +180,7 @@ async def test_a_payee_reserves_under_a_mandate(market: Market) -> None:
             await mandated(11, terms=terms)
         await hold.capture(15, usage=ServedUsage(lines=((meter, 10),)), final=True)
     assert await client.accounts.balance(market.payee_account, signer=payee) == 15
-    with pytest.raises(errors.InvalidArgument, match="price"):
+    with pytest.raises(errors.InvalidArgument, match="requires pricing terms"):
         mandated(20)
     await client.mandates.end(given.id)
     with pytest.raises(errors.MandateRefused):

@@ -83,7 +83,7 @@ def test_the_same_wheel_would_not_bring_the_core(
     monkeypatch.setitem(sys.modules, "tallystick_core._core", None)
     wheel = "file:///dist/tallystick-9.0-py3-none-any.whl"
     (copy / "direct_url.json").write_text(json.dumps({"url": wheel, "archive_info": {}}))
-    assert advice().endswith("install Tallystick again, from its source.")
+    assert advice().endswith("reinstall Tallystick from source.")
 
 
 def test_commands_of_a_node_need_no_package_of_another_extra() -> None:

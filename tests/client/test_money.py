@@ -60,7 +60,7 @@ async def test_more_than_there_is_and_more_than_is_free_are_told_apart(market: M
         await market.client.transfer(market.payer_account, market.payee_account, 1_000_001)
     error = caught.value
     assert (error.code, error.index, error.retryable) == ("INSUFFICIENT_FUNDS", 0, False)
-    assert "Credit the account" in error.advice
+    assert "Add funds to the account" in error.advice
     assert error.receipt.sequence > 0  # the rejection is itself recorded in the ledger
     await market.client.reserve(market.payer_account, market.payee_account, 999_999)
     with pytest.raises(errors.FundsHeld) as held:

@@ -89,7 +89,7 @@ async def test_the_book_means_what_it_says_now(
 async def test_without_a_book_only_ids_are_known(market: Market) -> None:
     with pytest.raises(errors.InvalidArgument, match="not an account in the address book"):
         await market.client.get_account("payer.token")
-    with pytest.raises(errors.InvalidArgument, match="not an id"):
+    with pytest.raises(errors.InvalidArgument, match="Invalid id"):
         await market.client.release("hold")
     assert await market.client.get_account(market.payer_account.hex()) is not None
 
@@ -105,5 +105,5 @@ async def test_amounts_are_read_and_written_when_asked_to(
     with pytest.raises(errors.InvalidArgument, match="decimals"):
         market.client.write_amount(5, market.unit)
     amount = "5 TOKEN"
-    with pytest.raises(TypeError, match="an amount is an int"):
+    with pytest.raises(TypeError, match="an amount must be an int"):
         await client.transfer("payer.token", market.payee_account, amount)  # type: ignore[arg-type]

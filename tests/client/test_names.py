@@ -25,14 +25,14 @@ def test_a_name_may_have_letters_of_any_language(text: str) -> None:
 @pytest.mark.parametrize(
     ("text", "cause"),
     [
-        ("gpt-5 ", "ends with a space. Nobody would see it. Register 'gpt-5'"),
+        ("gpt-5 ", "ends with a space. The space would be invisible. Register 'gpt-5'"),
         ("gpt\u200b-5", "ZERO WIDTH SPACE"),
         ("gpt\u00a05", "NO-BREAK SPACE"),
         ("gpt\u20115", "looks like 'gpt-5'"),
         ("gpt\u20135", "looks like 'gpt-5'"),
-        ("\uff47pt-5", "looks like 'gpt-5', and would be another one. Register 'gpt-5'"),
+        ("\uff47pt-5", "looks like 'gpt-5', but uses different characters. Register 'gpt-5'"),
         ("\U0001d420pt-5", "looks like 'gpt-5'"),
-        ("g\u0440t-5", "has Latin and Cyrillic letters"),
+        ("g\u0440t-5", "mixes Latin and Cyrillic letters"),
     ],
 )
 def test_a_name_that_looks_like_another_is_refused(text: str, cause: str) -> None:
@@ -42,5 +42,5 @@ def test_a_name_that_looks_like_another_is_refused(text: str, cause: str) -> Non
 
 
 def test_half_a_character_is_no_name() -> None:
-    with pytest.raises(InvalidArgument, match="not text in UTF-8"):
+    with pytest.raises(InvalidArgument, match="not valid UTF-8"):
         require_name_size("zo\udceb")

@@ -48,7 +48,7 @@ async def test_a_window_is_closed_and_settled(market: Market) -> None:
     before = await ring.state(ring.mine)
     assert (before.open_gross, before.open_moved, before.waiting) == (420, 180, None)
     assert sorted(row.amount for row in before.pairs) == [120, 300]
-    with pytest.raises(errors.InvalidArgument, match="No window waits"):
+    with pytest.raises(errors.InvalidArgument, match="No window is awaiting"):
         await client.settle_window(ring.unit)
     await client.close_window(ring.unit)
     closed = await ring.state()
@@ -86,7 +86,7 @@ async def test_who_cannot_pay_is_named_and_failed(market: Market) -> None:
 
 async def test_what_is_not_deferred_has_no_netting(market: Market) -> None:
     assert await market.client.get_netting(market.unit) is None
-    with pytest.raises(errors.InvalidArgument, match="no deferred unit"):
+    with pytest.raises(errors.InvalidArgument, match=r"Deferred unit .* not found"):
         await market.client.close_window(market.unit)
     with pytest.raises(errors.NettingRefused):
         await market.client.close_window(market.unit, 1)

@@ -25,11 +25,11 @@ def test_the_written_settings_are_read(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("hosts", "told"),
     [
-        (["node1"], "'node1' gives no address"),
-        (["1=a", "1=b"], "'1=b' gives no address"),
-        (["1=a:7401"], "'1=a:7401' gives no address"),
-        (['1=a"'], "gives no address"),
-        (["1=a"], "has the nodes 1, 2, and --host names 1"),
+        (["node1"], "Invalid or duplicate --host value: 'node1'"),
+        (["1=a", "1=b"], "Invalid or duplicate --host value: '1=b'"),
+        (["1=a:7401"], "Invalid or duplicate --host value: '1=a:7401'"),
+        (['1=a"'], "Invalid or duplicate --host"),
+        (["1=a"], "has the nodes 1, 2, but --host names 1"),
     ],
 )
 def test_a_wrong_host_is_said(hosts: list[str], told: str) -> None:

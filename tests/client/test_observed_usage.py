@@ -282,7 +282,7 @@ async def test_each_kind_of_hold_says_how_it_is_observed(market: Market, reserve
     with pytest.raises(Unpriced):
         await hold.observe_usage("page=1")
     await hold.end()
-    with pytest.raises(errors.InvalidArgument, match="ended"):
+    with pytest.raises(errors.InvalidArgument, match="already closed"):
         await hold.observe_usage("input=1")
 
 

@@ -62,7 +62,7 @@ async def test_statements_know_a_customer_by_name(
         assert noted.accounts["ann.token"] == AccountEntry(customer.account, "TOKEN")
         with pytest.raises(errors.InvalidArgument, match="ann"):
             await operator.onboard(tmp_path / "two", "TOKEN", name="ann")
-        with pytest.raises(errors.InvalidArgument, match="cannot be a name"):
+        with pytest.raises(errors.InvalidArgument, match="Invalid address book name"):
             await operator.onboard(tmp_path / "three", "TOKEN", name="Ann Smith")
         assert not (tmp_path / "three").exists()
 
@@ -90,7 +90,7 @@ async def test_a_customer_can_pay_within_its_limit(
 
 def test_loading_signs_nobody_up(tmp_path: Path) -> None:
     """A typo in a path creates neither a customer nor a directory."""
-    with pytest.raises(errors.ConfigurationError, match=r"alcie has no customer who is signed up"):
+    with pytest.raises(errors.ConfigurationError, match=r"No onboarded customer found in .*alcie"):
         Customer.load(tmp_path / "alcie")
     assert not list(tmp_path.iterdir())
 
@@ -126,7 +126,7 @@ async def test_a_crash_at_any_point_is_mended_by_the_next_call(
     with pytest.raises(errors.OutcomeUnknown):
         await operator.onboard(directory, market.unit, deadline_s=0.5)
     assert (directory / "owner.key").exists()
-    with pytest.raises(errors.ConfigurationError, match="signed up"):
+    with pytest.raises(errors.ConfigurationError, match="No onboarded customer"):
         Customer.load(directory)
     node.manners.clear()
     market.cluster.clock.advance_s(3600 * hours_later)

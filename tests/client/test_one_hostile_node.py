@@ -256,7 +256,7 @@ async def test_it_cannot_deny_what_is_paid_on_a_stream(market: Market) -> None:
     draft = market.client.draft()
     draft.add(Transfer(market.payer_account, market.payee_account, 100))
     async with market.client.stream() as stream:
-        with pytest.raises(OutcomeUnknown, match="no other node confirms"):
+        with pytest.raises(OutcomeUnknown, match="no other node confirmed"):
             await (await stream.send(draft.seal().envelope))
 
 

@@ -86,9 +86,9 @@ def test_a_receipt_says_who_paid_whom(run: Run, tmp_path: Path, genesis_file: st
 def test_only_a_false_receipt_proves_nothing(run: Run, tmp_path: Path, genesis_file: str) -> None:
     text, file = receipt().encode(), tmp_path / "2.tlog-proof"
     cases = {
-        text.replace("index 1", "index 0"): "proves nothing",
-        text[: len(text) // 3]: "not a whole receipt",
-        "": "not a whole receipt",
+        text.replace("index 1", "index 0"): "failed verification",
+        text[: len(text) // 3]: "not a complete receipt",
+        "": "not a complete receipt",
     }
     for changed, word in cases.items():
         file.write_text(changed)

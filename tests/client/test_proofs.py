@@ -140,7 +140,7 @@ async def test_a_receipt_comes_with_the_signatures_of_all() -> None:
         found = await client.signed_receipt(MINE, RECEIPT.sequence)
         assert found is not None
         assert found.verify(GENESIS).cosigners == {1, 2, 3}
-        with pytest.raises(errors.ProtocolError, match="the receipt of record 3"):
+        with pytest.raises(errors.ProtocolError, match="the receipt of a different record, 3"):
             await client.signed_receipt(MINE, RECEIPT.sequence + 1)
 
 
@@ -165,13 +165,15 @@ async def test_two_signed_pasts_are_a_fork() -> None:
 async def test_a_node_that_signs_another_size_accuses_nobody() -> None:
     older = note((2, b"\x07" * 32), (3,))
     async with asked(Teller(alone(1)), Teller(alone(2)), Teller(older)) as client:
-        with pytest.raises(errors.ConnectionFailed, match="another size than requested"):
+        with pytest.raises(errors.ConnectionFailed, match="a different tree size than requested"):
             await client.signed_checkpoint(deadline_s=5)
 
 
 async def test_a_false_proof_that_the_log_goes_on_is_no_fork() -> None:
     async with asked(*(Teller(alone(raft_id)) for raft_id in (1, 2, 3))) as client:
-        with pytest.raises(errors.ProtocolError, match="earlier checkpoint is wrong"):
+        with pytest.raises(
+            errors.ProtocolError, match="invalid consistency proof for the earlier checkpoint"
+        ):
             await client.signed_checkpoint(since=note((2, b"\x07" * 32)))
         same = await client.signed_checkpoint(since=alone(1))
         assert check(same, GENESIS).cosigners == {1, 2, 3}
@@ -183,7 +185,7 @@ async def test_a_restored_log_is_not_called_forked(grown: str) -> None:
     before, after = note(tree_of(leaves_of("abcdefg"))), Restored(leaves_of(grown), cut("abcde"))
     async with asked(after) as client:
         with pytest.raises(
-            errors.LedgerRestored, match="all after record 5 is gone: 2 envel"
+            errors.LedgerRestored, match="after record 5 was lost: 2 envel"
         ) as caught:
             await client.proofs.checkpoint(since=before)
         assert (caught.value.last_sequence, caught.value.lost) == (5, 2)
@@ -200,7 +202,7 @@ async def test_one_node_does_not_decide_whether_a_ledger_was_restored() -> None:
         nodes = [Restored(leaves, *each) for each in (shown, (good,), (good,))]
         async with asked(*nodes) as client:
             assert await client.proofs.restorations(quorum=2) == (good,)
-            with pytest.raises(errors.ConnectionFailed, match="2 nodes agree whether"):
+            with pytest.raises(errors.ConnectionFailed, match="2 nodes agree on whether"):
                 await client.proofs.restorations(quorum=3)
 
 
@@ -223,7 +225,7 @@ async def test_nodes_cannot_restore_a_ledger_by_themselves() -> None:
     before, good = note(tree_of(leaves_of("abcdefg"))), cut("abcde")
     forged = Note(good.text, alone(1).signatures)
     async with asked(Restored(leaves_of("abcdeXYZ"), forged)) as client:
-        with pytest.raises(errors.ProtocolError, match="a restoration that is none"):
+        with pytest.raises(errors.ProtocolError, match="an invalid restore decision"):
             await client.proofs.checkpoint(since=before)
 
 
@@ -239,11 +241,11 @@ async def test_lines_of_strangers_are_not_kept() -> None:
 @pytest.mark.parametrize("said", [b"\xff", b"no receipt", proof(1).replace(b"index 1", b"index 0")])
 async def test_a_receipt_that_proves_nothing_is_an_error(said: bytes) -> None:
     async with asked(Teller(alone(1), said)) as client:
-        with pytest.raises(errors.ProtocolError, match="proves nothing"):
+        with pytest.raises(errors.ProtocolError, match="failed verification"):
             await client.signed_receipt(MINE, RECEIPT.sequence)
 
 
 async def test_without_a_genesis_nothing_can_be_proved() -> None:
     async with AsyncClient(["127.0.0.1:1"], GENESIS.ledger_id, tls=None) as client:
-        with pytest.raises(errors.ConfigurationError, match="not its genesis"):
+        with pytest.raises(errors.ConfigurationError, match="but needs the genesis"):
             await client.signed_checkpoint()

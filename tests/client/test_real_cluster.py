@@ -280,7 +280,7 @@ def test_who_looked_at_an_account_is_listed_from_all_nodes(
     assert [each["error"] for each in found["nodes"] if "error" in each] == ["CONNECTION_FAILED"]
     as_text = output_of(*about_shop)
     assert as_text.count("GetAccounts\tanswered") == 3
-    assert "What 127.0.0.1:9 answered is missing" in as_text.splitlines()[-1]
+    assert "Reads served by 127.0.0.1:9 are missing" in as_text.splitlines()[-1]
     acts = output_of("trail", "operators", "--oldest", *profile)
     first, *_, last, count = acts.splitlines()
     assert first.split("\t")[4:6] == ["PRINCIPAL", "OK"]

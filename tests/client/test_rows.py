@@ -59,7 +59,7 @@ async def test_an_issuer_lists_the_accounts_of_its_unit(
 
 
 async def test_questions_that_make_no_sense_are_refused(market: Market) -> None:
-    with pytest.raises(errors.InvalidArgument, match="The key of a HoldRow has 16 bytes"):
+    with pytest.raises(errors.InvalidArgument, match="The key of a HoldRow must be 16 bytes"):
         await market.client.rows.get(HoldRow, [b"short"])
     with pytest.raises(errors.ProtocolError, match="no such list"):
         await anext(market.client.rows(TermsRow))

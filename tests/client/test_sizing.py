@@ -287,7 +287,7 @@ async def test_a_hold_that_expired_is_told_unless_something_worse_happened(
     with pytest.raises(errors.HoldExpired if failure is None else UpstreamError) as caught:
         await serve()
     if failure is not None:
-        assert "was not charged" in caught.value.__notes__[0]
+        assert "Failed to capture hold" in caught.value.__notes__[0]
 
 
 async def test_an_extension_whose_answer_is_lost_does_not_stop_what_is_pinned(

@@ -41,7 +41,7 @@ async def test_a_limit_refuses_and_says_whose_it_is(market: Market) -> None:
     assert error.resets_at_ns is not None
     assert 0 <= error.resets_at_ns - row.ends_at_ns < SECOND_NS
     assert error.resets_in_s > 0
-    assert error.message.startswith("The daily limit of a key above this one has no room for this.")
+    assert error.message.startswith("The daily limit of a parent key would be exceeded.")
     assert re.search(r"It resets at 20\d\d-\d\d-\d\d 00:00 UTC\.$", error.message)
     await client.end_limit(LimitOf.key(AGENT.public_key), unit)
     assert await client.limits() == []

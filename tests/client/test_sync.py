@@ -143,7 +143,7 @@ def test_help_shows_what_the_methods_take_and_return() -> None:
     shown = pydoc.plain(pydoc.render_doc(Client.transfer))
     assert "\ntransfer(self, debit_account: " in shown
     assert ", deadline_s: float | None = None) -> tallystick.results.Receipt\n" in shown
-    assert "InsufficientFunds: The balance is too low, even counting what is on hold.\n" in shown
+    assert "InsufficientFunds: The balance is too low, even including held funds.\n" in shown
     assert "-> collections.abc.Iterator" in pydoc.plain(pydoc.render_doc(Client.history))
 
 

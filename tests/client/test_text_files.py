@@ -30,7 +30,7 @@ def test_an_error_names_file_line_and_cause(tmp_path: Path) -> None:
     path.write_bytes('{\n"zoë": 1}'.encode("cp1252"))
     with pytest.raises(ConfigurationError, match=r"prices\.json .* line 2, column 4: .*UTF-8"):
         read_json(path)
-    with pytest.raises(InvalidArgument, match="more than 3 bytes"):
+    with pytest.raises(InvalidArgument, match="larger than 3 bytes"):
         read_text(path, max_bytes=3, error_type=InvalidArgument)
     for missing in (tmp_path, tmp_path / "none"):
         with pytest.raises(ConfigurationError, match="cannot be read"):

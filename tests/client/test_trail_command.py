@@ -55,7 +55,7 @@ def test_reads_of_all_nodes_are_one_list_in_names(tmp_path: Path) -> None:
     told = f"ListRecords account=till principal=alice counterparty={'0f' * 16}"
     assert [row[3] for row in report.table.rows[1:3]] == [told, f"{told}: refused"]
     assert report.summary == (
-        "4 reads. What node3:1 answered is missing: Nobody there. "
+        "4 reads. Reads served by node3:1 are missing: Nobody there. "
         "The profile names only 3 of 4 nodes."
     )
     assert report.data["nodes"][2] == {"address": "node3:1", "error": "CONNECTION_FAILED"}

@@ -43,7 +43,7 @@ def test_a_zone_is_read_as_people_save_it(tmp_path: Path) -> None:
         ("28800", '"8 h"', "line 5, column 3: first_offset_s must be a whole number"),
         ('"name"', '"nmae"', "name is missing"),
         (", 32400", "", "line 6, column 19: transitions[0][1] is missing"),
-        ("}", "", "line 6, column 48: the file ends here"),
+        ("}", "", "line 6, column 48: unexpected end of file"),
     ],
 )
 def test_a_wrong_zone_says_where(tmp_path: Path, old: str, new: str, told: str) -> None:

@@ -3,6 +3,7 @@
 import asyncio
 import json
 from contextlib import asynccontextmanager, suppress
+from unittest.mock import AsyncMock
 from urllib.parse import urlsplit
 
 import aiohttp
@@ -12,9 +13,11 @@ from tests.gateway.conftest import HELLO, MODEL
 from tests.gateway.test_leaving import until
 from tests.gateway.test_refusals import leave_only
 
+from tallystick import Meter
 from tallystick_gateway import Gateway, limits
 from tallystick_gateway.apis import CHAT
-from tallystick_gateway.estimates import new_tracker
+from tallystick_gateway.apis.upstream_errors import upstream_error
+from tallystick_gateway.estimates import Estimator, new_tracker
 
 AT_END = {"running_usage": False}
 
@@ -107,6 +110,39 @@ async def test_tokens_that_are_delivered_only_as_logprobs_are_charged(place, mon
     async with unfinished(sse(*chunks)) as url, Gateway(place.settings({"upstream": url})) as at:
         await cancel_after(place, at, "chat/completions", body, b"w90 ")
     assert place.charged[0][1] == 90, place.charged
+
+
+def test_text_that_also_arrived_as_logprobs_does_not_multiply_the_choices(place):
+    request = CHAT.parse(MODEL | {"messages": HELLO, "n": 2}, place.settings().routes)
+    tracker = new_tracker(request)
+    reader = CHAT.reader(request, tracker)
+    for index in (0, 1):
+        for _ in range(10):
+            logprobs = {"content": [{"token": "word ", "logprob": -1}]}
+            reader.count({"choices": [{"index": index, "delta": {}, "logprobs": logprobs}]})
+        last = {"index": index, "delta": {"content": "word " * 10}, "finish_reason": "stop"}
+        reader.count({"choices": [last]})
+    reader.count({"choices": [], "usage": usage(7, 20)})
+    assert tracker.used().usage[Meter.OUTPUT] == 20
+
+
+def test_an_error_without_a_status_does_not_quote_the_output(place):
+    route = CHAT.parse(MODEL | {"messages": HELLO}, place.settings().routes).route
+    body = {"error": {"type": "server_error", "message": "Failed to parse: the free output"}}
+    assert "free output" not in str(vars(upstream_error(route, "m", body)))
+
+
+@pytest.mark.parametrize(("schema_bytes", "tokens"), [(10, 5), (100_000, 25_000)])
+async def test_the_server_counts_a_prompt_with_a_large_schema(
+    place, monkeypatch, schema_bytes, tokens
+):
+    for step, count in {"template": None, "text": 5, "probe": 25_000}.items():
+        monkeypatch.setattr(Estimator, f"_prompt_by_{step}", AsyncMock(return_value=count))
+    wanted = {"type": "json_schema", "json_schema": {"description": "x" * schema_bytes}}
+    body = MODEL | {"messages": HELLO, "response_format": wanted}
+    request = CHAT.parse(body, place.settings().routes)
+    used = await Estimator(request, None, None).prompt_only(new_tracker(request))
+    assert used.usage[Meter.INPUT] == tokens
 
 
 def test_checking_tool_choice_takes_linear_time(place):

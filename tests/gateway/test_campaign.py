@@ -89,9 +89,9 @@ async def test_each_call_is_charged_for_what_was_sent(tmp_path: Path) -> None:
             await until_sent(model, STREAMS * TOKENS // 2)
             os.kill(killed.pid, signal.SIGKILL)
             settings = home / "a" / FILE_NAME  # for the calls after its restart
-            dearer = settings.read_text().replace('output = "2"', 'output = "4"')
-            assert dearer != settings.read_text()
-            settings.write_text(dearer)
+            raised = settings.read_text().replace('output = "2"', 'output = "4"')
+            assert raised != settings.read_text()
+            settings.write_text(raised)
             await asyncio.sleep(AWAY_S)
             for node in (1, 2):
                 await asyncio.to_thread(start_node, layout, node)

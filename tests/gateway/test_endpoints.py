@@ -98,8 +98,8 @@ async def test_edited_prices_apply_without_a_restart(place, monkeypatch, caplog)
         assert await edit('"8000"', '"16000"', "Reloaded") == 7 * INPUT + 10 * OUTPUT
         place.model.goes_on.set()
         assert (await running).json["tallystick"]["cost"] == "0.054 TOKEN"
-        assert await edit('"16000"', '"dear"', "not applied") == 7 * INPUT + 10 * OUTPUT
-        assert await edit('"dear"', '"8000", cache_write = "1"', "not registered") > 5 * OUTPUT
+        assert await edit('"16000"', '"high"', "not applied") == 7 * INPUT + 10 * OUTPUT
+        assert await edit('"high"', '"8000", cache_write = "1"', "not registered") > 5 * OUTPUT
         await place.market.client.names.ensure(
             [(NameKind.METER, "cache_write")], signer=place.market.payee
         )

@@ -233,6 +233,7 @@ async def test_client_retries_are_ignored_and_short_timeouts_are_raised(
         data = await proxy.ask(stream=stream, num_retries=8, timeout=0.2, stream_timeout=sent)
         assert not {"num_retries", "timeout"} & data.keys()
         assert data.get("stream_timeout") == forwarded
+        assert data.get("client_side_timeout", False) == bool(forwarded)
         await proxy.fail(data)
 
 

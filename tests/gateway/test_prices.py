@@ -91,13 +91,15 @@ async def test_models_share_quotes_and_keep_their_prices(place: Place) -> None:
         [(NameKind.MODEL, each) for each in models], signer=market.payee
     )
     route = {"upstream": place.model.url, "max_output": 100, "running_usage": True}
-    dear = {"prices": {"input": "4000", "output": "16000"}, "sold_as": models[0]}
-    routes = {each: route | {"prices": PRICES} for each in models} | {"dear": route | dear}
+    expensive = {"prices": {"input": "4000", "output": "16000"}, "sold_as": models[0]}
+    routes = {each: route | {"prices": PRICES} for each in models} | {
+        "expensive": route | expensive
+    }
     async with Gateway(place.settings(routes=routes)) as gateway, place.client(gateway) as client:
         for name in routes:
             before = place.earned
             await client.chat.completions.create(model=name, messages=HELLO)
-            assert place.earned - before == COST * (2 if name == "dear" else 1)
+            assert place.earned - before == COST * (2 if name == "expensive" else 1)
     assert len({each.quote for each in place.sent(Reserve)}) == 2
 
 

@@ -130,9 +130,9 @@ async def test_an_agent_that_names_itself_pays_the_prices_of_the_route(
     place: Place, agent: Agent
 ) -> None:
     """This includes a model that is on no card. Another customer's quote is never used."""
-    dear = {"prices": {"input": "4000", "output": "16000"}}
+    expensive = {"prices": {"input": "4000", "output": "16000"}}
     key = agent.scheme().api_key
-    async with Gateway(place.settings(dear, x402=True)) as gateway:
+    async with Gateway(place.settings(expensive, x402=True)) as gateway:
         async with agent.models(gateway) as models:
             for _ in range(2):
                 await models.with_options(api_key=key).chat.completions.create(**ASKED)

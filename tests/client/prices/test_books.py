@@ -230,13 +230,13 @@ def test_off_peak_hours_cross_midnight_and_weekdays_are_of_the_instant() -> None
         },
     }
     book = litellm_of(entry)
-    cheap, dear = 10**9, 3 * 10**9
+    cheap, expensive = 10**9, 3 * 10**9
     assert price_of(book, at_ns=MONDAY) == cheap
     assert price_of(book, at_ns=MONDAY + 2 * HOUR - 1) == cheap
-    assert price_of(book, at_ns=MONDAY + 2 * HOUR) == dear
+    assert price_of(book, at_ns=MONDAY + 2 * HOUR) == expensive
     assert price_of(book, at_ns=MONDAY + 22 * HOUR) == cheap
-    assert price_of(book, at_ns=MONDAY + 24 * HOUR) == dear
-    assert price_of(book, at_ns=MONDAY - HOUR) == dear
+    assert price_of(book, at_ns=MONDAY + 24 * HOUR) == expensive
+    assert price_of(book, at_ns=MONDAY - HOUR) == expensive
 
 
 @pytest.mark.parametrize(
@@ -419,7 +419,7 @@ def test_a_bomb_is_not_unpacked(tmp_path: Path) -> None:
     with gzip.open(path, "wb", compresslevel=1) as file:
         for _ in range(MAX_BOOK_BYTES // (16 << 20) + 1):
             file.write(bytes(16 << 20))
-    with pytest.raises(BookUnreadable, match="more than"):
+    with pytest.raises(BookUnreadable, match="exceeds the limit"):
         open_book(path)
 
 

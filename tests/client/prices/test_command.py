@@ -143,11 +143,11 @@ def test_a_saved_answer_is_read(run: Run, tmp_path: Path, content: bytes) -> Non
     ("content", "cause"),
     [
         (b"", "the file is empty"),
-        (f"{PLAIN}\n{PLAIN}\n".encode(), "it holds 2 answers, one a line"),
+        (f"{PLAIN}\n{PLAIN}\n".encode(), "it contains 2 responses, one per line"),
         (f"[{PLAIN}]".encode(), "it is a list of 1 values"),
         (b'{"model": "caf\xe9"}', "line 1, column 15"),
         (b'{"usage": {"prompt_tokens": 5,}}', "line 1, column"),
-        (f"data: {PLAIN}\n\ndata: {PLAIN}\n".encode(), "not the whole stream of one answer"),
+        (f"data: {PLAIN}\n\ndata: {PLAIN}\n".encode(), "not the complete stream of one response"),
     ],
 )
 def test_what_is_no_answer_names_cause_and_place(
@@ -173,7 +173,7 @@ def test_advice_can_be_followed(run: Run, tmp_path: Path) -> None:
     said = run(*OPENAI, "--answer", str(path), *free, "--null-details-are-none", "--json")[1]
     assert json.loads(said)["amount_nano"] == "460000"
     refused = run(*OPENAI, "--model", "gpt-4o", "--usage", "input_audio=1")[2]
-    assert "--same-as-parents bills input_audio like input" in refused
+    assert "--same-as-parents to bill input_audio at the price of input" in refused
 
 
 @pytest.mark.parametrize("field", ["input_cost_per_tokn", "Input_Cost_Per_Token"])
@@ -182,7 +182,7 @@ def test_a_misspelt_price_is_pointed_out(run: Run, tmp_path: Path, field: str) -
     path = tmp_path / "book.json"
     path.write_text(json.dumps(book))
     refused = run("charge", str(path), "p", "--model", "own", "--usage", "input=5", *AT)[2]
-    assert f"Its field {field} prices nothing that is known here" in refused
+    assert f"The model's price field {field} matches no known meter" in refused
 
 
 def test_a_null_that_hides_no_other_price_is_harmless(run: Run, tmp_path: Path) -> None:
@@ -217,13 +217,19 @@ def test_a_book_lists_what_it_has(run: Run, tmp_path: Path) -> None:
     price = ("--usage", "input=1", *AT)
     assert "did you mean acme?" in run("charge", str(path), "acmee", "--model", "x", *price)[2]
     assert "did you mean acme-1?" in run("charge", str(path), "acme", "--model", "acme1", *price)[2]
-    assert "the value is no number" in run("charge", str(path), "acme", "--model", "bad", *price)[2]
+    assert (
+        "the value is not a number" in run("charge", str(path), "acme", "--model", "bad", *price)[2]
+    )
     assert any(line.startswith("reasoning\ttoken") for line in run("meters")[1].splitlines())
 
 
 @pytest.mark.parametrize(
     ("usage", "word"),
-    [("input=1,200", "separators"), ("inptu=5", "did you mean input?"), ("input=", "whole count")],
+    [
+        ("input=1,200", "separators"),
+        ("inptu=5", "did you mean input?"),
+        ("input=", "Invalid count"),
+    ],
 )
 def test_a_mistyped_usage_is_explained(run: Run, usage: str, word: str) -> None:
     assert word in run("charge", "genai", "openai", "--model", "gpt-5", "--usage", usage, *AT)[2]

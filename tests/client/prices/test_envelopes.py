@@ -121,7 +121,7 @@ def test_apis_that_make_one_thing_only() -> None:
     gemini = GEMINI | {"modelVersion": "gemini-3.8-flash-tts"}
     assert str(read_usage(gemini).usage) == "input=10,output_audio=5"
     heard = {"type": "transcript.text.done", "usage": {"type": "tokens", **SPOKEN}}
-    with pytest.raises(UsageRefused, match="audio and prompt"):
+    with pytest.raises(UsageRefused, match="audio and text input"):
         read_usage(heard)
 
 
@@ -142,7 +142,7 @@ def test_searches_while_thinking_are_billed() -> None:
     calls = [{"tool": "GOOGLE_SEARCH", "successfulToolCallCount": 3}]
     usage = read_usage(searched(billedToolCalls=calls)).usage
     assert str(usage) == "input=10,output=5,web_search=3"
-    with pytest.raises(UsageRefused, match="a search, and no count"):
+    with pytest.raises(UsageRefused, match="a search without a count"):
         read_usage(searched())
     with pytest.raises(UsageRefused, match="ORACLE"):
         read_usage(searched(billedToolCalls=[{"tool": "ORACLE", "successfulToolCallCount": 1}]))

@@ -31,10 +31,10 @@ def test_what_a_ledger_cannot_say_is_refused() -> None:
     card = Card("p", "USD", (PriceLine("m", Meter.INPUT, 1_500),))
     names = names_of(card)
     assert ledger_card(card, names, exponent=11).lines[0].price == 150_000
-    with pytest.raises(InvalidArgument, match="not whole"):
+    with pytest.raises(InvalidArgument, match="cannot be represented"):
         ledger_card(card, names, exponent=6)
-    with pytest.raises(InvalidArgument, match="no registered name"):
+    with pytest.raises(InvalidArgument, match="is not registered"):
         ledger_card(card, Names({}, names.meters, names.tiers, names.regions))
     anything = Card("p", "USD", (PriceLine(ANY, Meter.INPUT, 1),))
-    with pytest.raises(InvalidArgument, match="any model"):
+    with pytest.raises(InvalidArgument, match="wildcard model"):
         ledger_card(anything, names)

@@ -94,6 +94,6 @@ def test_a_guessed_model_is_named(genai: PriceCatalog) -> None:
     """A prefix rule also matches newer models, and the charge reports that."""
     used, at_ns = parse_usage("input=1000"), 1_790_000_000 * 10**9
     note = genai.price("anthropic", "claude-opus-5-5", used, at_ns).notes
-    assert note == ("the book does not name claude-opus-5-5; the price is that of claude-opus-5",)
+    assert note == ("the catalog does not list claude-opus-5-5; priced as claude-opus-5",)
     for provider, model in (("openai", "gpt-5-mini-2025-08-07"), ("anthropic", "claude-opus-5")):
         assert not genai.price(provider, model, used, at_ns).notes

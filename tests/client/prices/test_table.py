@@ -45,32 +45,38 @@ def test_a_table_may_be_in_another_unit_and_have_free_tokens() -> None:
 @pytest.mark.parametrize(
     ("text", "reason"),
     [
-        ("model,input,output\nm,1.5,6\nn,x,6\n", "line 3: input is no price"),
+        ("model,input,output\nm,1.5,6\nn,x,6\n", "line 3: input is not a valid price"),
         ('model,input,output\nm,"1,500",6\n', "line 2: input .* can mean 1.500 or 1500"),
-        ("model;input;output\nm;1.500;6\n", "line 2: input is '1.500'.*thousands"),
-        ('model,input,output\nm,"1,50",6\nn,1.500,6\n', "line 3: input is '1.500'.*thousands"),
+        ("model;input;output\nm;1.500;6\n", "line 2: input is '1.500'.*ambiguous.*write 1500"),
+        (
+            'model,input,output\nm,"1,50",6\nn,1.500,6\n',
+            "line 3: input is '1.500'.*ambiguous.*write 1500",
+        ),
         ("model,input,output\nm,0,6\n", "line 2: input is 0; write free"),
-        ("model,input,output\nm,-1,6\n", "line 2: input is no price.*below zero"),
-        ("model,input,output\nm,¥1,6\n", "line 2: input .*share such a sign; write CNY or JPY"),
+        ("model,input,output\nm,-1,6\n", "line 2: input is not a valid price.*is negative"),
+        (
+            "model,input,output\nm,¥1,6\n",
+            "line 2: input .*ambiguous currency sign; write CNY or JPY",
+        ),
         ("model,input,output\nm,1 EUR,6 USD\n", "line 2: output is in USD, and others are in EUR"),
         ("model,input,output\nm,1,50,6,00\n", "line 2: the row has 5 cells"),
-        ("model,input,output\nm,1,6\nm,1,6\n", "line 3: the row prices m again, after line 2"),
+        ("model,input,output\nm,1,6\nm,1,6\n", "line 3: the row is a duplicate of m on line 2"),
         ("model,input,output\nm,,\n", "line 2: the row has no price"),
         ("model,input,output\nm,,6\n", "line 2: the row has no price for input"),
         ("model,input,output\nm,1,6\nTotal,1,6\n", "line 3: the row is a total"),
         ('model,input,output\n"m\nn",1,6\n', "line 3: .*control characters"),
         ("model,input,output\n,1,6\n", "line 2: the row has no model"),
-        ("model,input,output\n", "line 1: it has no model"),
+        ("model,input,output\n", "line 1: it has no models"),
         ("model,input per 1K tokens,output\nm,1,6\n", "line 1: the column 'input per 1K tokens'"),
         ("model,inptu,output\nm,1,6\n", "line 1: the column 'inptu'.*did you mean input"),
         ("model,input,Input price\nm,1,6\n", "line 1: .*same meaning"),
         ('model,input,output\nm,"1,6\n', "its quotation marks do not match"),
-        ("a text\n", "neither a price book in JSON nor a table"),
+        ("a text\n", "neither a JSON price catalog nor a table"),
         ("[gpt-4.1]\ninput = 1.5\n", r'line 1: .*write \["gpt-4.1"\]'),
         ("[m]\ninput = 1.5\noutput = 0\n", "line 3: .*output is 0; write free"),
-        ("[m]\ninput = true\n", "line 2: .*is no price"),
+        ("[m]\ninput = true\n", "line 2: .*is not a valid price"),
         ("[m]\ninptu = 1\n", "line 2: .*did you mean input"),
-        ("input = 1\n", "line 1: input is no model"),
+        ("input = 1\n", "line 1: input is not a model"),
     ],
 )
 def test_what_has_no_single_meaning_is_refused_with_its_line(text: str, reason: str) -> None:
@@ -82,4 +88,4 @@ def test_a_price_for_a_thousand_tokens_is_doubted(tmp_path: Path) -> None:
     path = tmp_path / "prices.csv"
     path.write_text("model,input,output\nm,0.0000015,6\n")
     book = open_book(path, seller=Seller("acme"))
-    assert "far cheaper than anything" in book.doubts(book.find("acme", "m"), "USD")[0]
+    assert "far below market prices" in book.doubts(book.find("acme", "m"), "USD")[0]

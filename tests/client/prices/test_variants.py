@@ -363,8 +363,10 @@ def test_a_band_looks_at_each_call_of_an_answer() -> None:
         counts = {"input_tokens": lengths[1], "output_tokens": 10, "iterations": calls}
         return read_usage({"model": "m", "usage": counts}).usage
 
-    dear = PriceLine("m", Meter.INPUT, 2, above=200_000)
-    card = Card("p", "USD", (PriceLine("m", Meter.INPUT, 1), dear, PriceLine("m", Meter.OUTPUT, 1)))
+    expensive = PriceLine("m", Meter.INPUT, 2, above=200_000)
+    card = Card(
+        "p", "USD", (PriceLine("m", Meter.INPUT, 1), expensive, PriceLine("m", Meter.OUTPUT, 1))
+    )
     served = Served("m", 0)
     assert card.price(usage(150_000, 150_000), served).micro_nano == 300_020
     assert card.price(usage(250_000, 250_000), served).micro_nano == 1_000_020

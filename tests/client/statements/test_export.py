@@ -121,7 +121,7 @@ def test_usage_is_a_table_of_its_own(tmp_path: Path) -> None:
     assert (second["meter"].strip(), second["tier"], second["side"]) == ("12" * 16, "", "debit")
     table.write_parquet(lake, [of])
     assert table.write_usage_parquet(lake, [of]) == 2
-    with pytest.raises(InvalidArgument, match="there already"):
+    with pytest.raises(InvalidArgument, match="already exists"):
         table.write_usage_parquet(lake, [of])
     # Reading the whole directory yields only postings. The two tables can be joined.
     assert pyarrow.dataset.dataset(lake, partitioning="hive").count_rows() == 1
@@ -137,7 +137,7 @@ def test_usage_is_a_table_of_its_own(tmp_path: Path) -> None:
 
 def test_a_partition_is_not_replaced_unasked(tmp_path: Path) -> None:
     table.write_parquet(tmp_path, [exported(POSTING)])
-    with pytest.raises(InvalidArgument, match="there already"):
+    with pytest.raises(InvalidArgument, match="already exists"):
         table.write_parquet(tmp_path, [exported(POSTING)])
     assert table.write_parquet(tmp_path, [exported(POSTING)], overwrite=True) == 1
 
@@ -198,7 +198,7 @@ def test_charge_and_billing_periods(tmp_path: Path) -> None:
 
 
 def test_focus_takes_national_currencies_only(tmp_path: Path) -> None:
-    with pytest.raises(InvalidArgument, match="TOK is none"):
+    with pytest.raises(InvalidArgument, match="TOK is not an ISO 4217 code"):
         focus.write_focus(
             tmp_path / "focus.csv",
             [exported(POSTING, unit="TOK")],

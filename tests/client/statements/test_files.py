@@ -140,7 +140,7 @@ def test_partitions_are_days_of_one_zone(tmp_path: Path) -> None:
     write_parquet(tmp_path / "berlin", [late], zone=BERLIN)
     assert numbers(tmp_path / "berlin") == {"date=2026-07-01": [1], "date=2026-07-02": [2]}
     for place, zone in (("utc", BERLIN), ("berlin", UTC)):
-        with pytest.raises(InvalidArgument, match="has days of"):
+        with pytest.raises(InvalidArgument, match="is partitioned by days in"):
             write_parquet(tmp_path / place, [late], overwrite=True, zone=zone)
 
 

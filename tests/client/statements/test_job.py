@@ -83,7 +83,7 @@ def test_half_a_day_does_not_take_the_place_of_the_day(
 def test_focus_without_rows_says_why(kept: Projection, made: Told, tmp_path: Path) -> None:
     whole = period_of("", "", "UTC")
     said = {job(kept, row.account, whole, tmp_path).why_no_charges() for row in made.state.accounts}
-    assert any("FOCUS is for who pays" in each for each in said)
+    assert any("FOCUS exports are for payers" in each for each in said)
     nothing = period_of("1971-01-01", "1971-01-02", "UTC")
     some = next(iter(made.state.accounts)).account
     assert "Nothing was booked" in job(kept, some, nothing, tmp_path).why_no_charges()

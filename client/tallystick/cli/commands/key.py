@@ -324,7 +324,7 @@ def recovery(
         whose = opened.book.principal(principal) if principal else None
         row = opened.client.keys.pending_recovery(whose)
     if row is None:
-        options.report({"recovery": None}, "No recovery is pending.")
+        options.report({"recovery": None}, "No key recovery is pending.")
         return
     data = fields_of(row, "principal public_key=key recovery_key begun_at due_ns")
     options.report(
