@@ -157,7 +157,7 @@ async def test_an_answer_that_is_late_keeps_no_other_from_coming() -> None:
     late, other = (link.send(b"", seconds) for seconds in (0.1, 10))
     await asyncio.sleep(0.05)
     link.data_received(answer[:1])
-    with pytest.raises(grpc.aio.AioRpcError, match="no answer in time"):
+    with pytest.raises(grpc.aio.AioRpcError, match="timed out waiting for a response"):
         await late
     assert not link.ended.is_set()
     link.data_received(answer[1:] + answer)
@@ -216,6 +216,20 @@ def test_without_a_link_no_envelope_overtakes_its_deadline(monkeypatch: pytest.M
 
     with asyncio.Runner(loop_factory=asyncio.SelectorEventLoop) as runner:
         runner.run(send())
+    node.submit.assert_not_called()
+
+
+@pytest.mark.parametrize("end", ["deadline", "cancellation"])
+async def test_an_envelope_that_ends_during_a_slow_connect_is_not_sent(monkeypatch, end):
+    connected = asyncio.Event()
+    node = Mock(connect=lambda _: connected.wait(), submit=AsyncMock())
+    monkeypatch.setattr(NodePool, "node", lambda *_: node)
+    submitter = Submitter(NodePool(["127.0.0.1:1"], None), None, Environment(), 60)
+    envelope = Stored(bytes(384), bytes(16), bytes(16), 0, 1)
+    with pytest.raises(ConnectionFailed if end == "deadline" else TimeoutError):
+        await asyncio.wait_for(submitter.begin(envelope, 0.05 if end == "deadline" else 60), 0.3)
+    connected.set()
+    await asyncio.gather(*submitter._deliveries, return_exceptions=True)
     node.submit.assert_not_called()
 
 

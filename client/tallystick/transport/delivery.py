@@ -96,10 +96,11 @@ class Delivery(ABC, Generic[Outcome]):
                 await asyncio.sleep(backoff.next_delay_s(step.retry_after_s))
 
     async def _try(self, node: Node, batch: list[Waiting[Outcome]]) -> Step:
-        """Makes or finishes one attempt, converting connection errors to a `Step`."""
+        """Makes one attempt, converting connection errors to a `Step`."""
         try:
             await node.connect(min(limits.CONNECT_TIMEOUT_S, self._attempt_timeout_s))
-            return await self._attempt(node, batch)
+            # A caller may have timed out or cancelled meanwhile, believing that nothing was sent.
+            return await self._attempt(node, batch) if _drop_answered(batch) else Step()
         except NotConnected as error:
             for waiting in batch:
                 waiting.cause, waiting.advice = str(error), error.advice
