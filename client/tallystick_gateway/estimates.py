@@ -95,7 +95,9 @@ class Estimator:
         request, prompt = self._request, self._request.prompt
         steps = [self._prompt_by_text]
         if may_probe and request.route.probe_usage and request.api.generates:
-            is_text = not (prompt.extras or prompt.images or self._has_long_labels)
+            # Only the server knows whether it reads a large schema or encrypted content as prompt.
+            is_opaque = request.size_bytes > prompt.text_bytes * 5 // 4 + limits.MAX_OPAQUE_BYTES
+            is_text = not (prompt.extras or prompt.images or self._has_long_labels or is_opaque)
             steps.insert(len(steps) if is_text else 0, self._prompt_by_probe)
         if not prompt.images:
             steps.insert(0, self._prompt_by_template)

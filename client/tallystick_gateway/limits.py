@@ -138,3 +138,5 @@ MAX_ERROR_CHARACTERS: Final = 500
 
 # How often the gateway checks whether API keys or settings have changed.
 RELOAD_EVERY_S: Final = 0.5
+# A request with more bytes than this beside its text is probed before its text is tokenized.
+MAX_OPAQUE_BYTES: Final = 4_096

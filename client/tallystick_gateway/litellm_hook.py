@@ -306,6 +306,7 @@ class Budgets(CustomLogger):  # type: ignore[misc]  # LiteLLM is not there when 
             data["stream_timeout"] = min(
                 max(timeout_s, _STREAM_TIMEOUTS_S[0]), _STREAM_TIMEOUTS_S[1]
             )
+            data["client_side_timeout"] = True  # or LiteLLM blames the deployment, for everybody
         body = CHAT.upstream_body(request, request.cap, stream=False)
         body[request.route.cap_field or CHAT.cap_field] = body.pop(CHAT.cap_field)
         data |= body | {"model": request.model}

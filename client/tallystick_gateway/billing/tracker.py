@@ -230,7 +230,8 @@ class UsageTracker:
             self._is_per_choice = True
         elif is_first_of_its_kind and finished >= max(1, len(self._choices)):
             # No text has more words than tokens. Without a stream, llama.cpp counts one choice.
-            words = sum(len("".join(each.texts).split()) for each in self._choices.values())
+            # A stream can carry text twice, first as logprobs, so only a first chunk counts.
+            words = sum(len("".join(each.texts[:1]).split()) for each in self._choices.values())
             self._is_per_choice = len(self._choices) > 1 and words > tokens * 5 // 4
         elif self._is_per_choice is False:
             self._is_per_choice = None
