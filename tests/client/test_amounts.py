@@ -89,8 +89,10 @@ def test_what_is_not_an_amount_is_refused(text: str) -> None:
         ("20.000 TOKEN", "can mean 20.000 or 20000"),
         (
             "10 USD E3",
-            "contains 2 units. "
-            "Put quotation marks around an amount that is an option's value: '5 E3'",
+            (
+                "contains 2 units. "
+                "Put quotation marks around an amount that is an option's value: '5 E3'"
+            ),
         ),
         ("5 100", "can mean 5 or 5100"),
         ("10 usd", "lowercase unit symbol. Write 10 USD"),
