@@ -270,7 +270,8 @@ def check_accounts(settings: Settings, ledgers: dict[str, Ledger]) -> None:
                 other = users.setdefault((role, ledgers[ledger].book.account(account)), name)
                 if other != name:
                     raise InvalidArgument(
-                        f"routes.{other} already uses this account in the same role."
+                        f"routes.{other} already uses this account in the same role. Use a "
+                        "separate account for each route."
                     )
 
 

@@ -177,7 +177,7 @@ class Settings(Section):
         """
         lines = read_toml(Path(file))
         if "file" in lines:
-            raise ConfigurationError(f"{file}: file is not a setting.")
+            raise ConfigurationError(f"{file}: unknown setting `file`. Remove it.")
         return checked(cls, lines | {"file": Path(file)}, str(file))
 
     def path(self, path: Path | str) -> Path:

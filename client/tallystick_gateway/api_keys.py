@@ -131,7 +131,7 @@ class ApiKeys:
         require_name(name)
         if any(each.name == name and not each.revoked_at for each in self.all()):
             raise ConfigurationError(
-                f"There is an API key {name} already.",
+                f"API key {name} already exists.",
                 advice=f"To replace its secret, run `tallystick gateway rotate {name}`.",
             )
 
@@ -146,7 +146,8 @@ class ApiKeys:
         def with_new_secret(key: ApiKey) -> ApiKey:
             if key.revoked_at:
                 raise ConfigurationError(
-                    f"The API key {name} is revoked.", advice="Create it again with new-key."
+                    f"The API key {name} is revoked.",
+                    advice="Create it again with `tallystick gateway new-key`.",
                 )
             return replace(key, hash=_hash(secret))
 
@@ -179,7 +180,7 @@ class ApiKeys:
         for each in self.all():
             if each.name == name:
                 return each
-        raise ConfigurationError(f"There is no API key {name}.")
+        raise ConfigurationError(f"API key {name} not found.")
 
     def all(self) -> list[ApiKey]:
         """Returns all keys, in the order in which they were made."""
@@ -188,7 +189,7 @@ class ApiKeys:
         try:
             return [ApiKey(**each) for each in read_json(self._path)["keys"]]
         except (KeyError, TypeError) as error:
-            raise ConfigurationError(f"{self._path} does not hold API keys.") from error
+            raise ConfigurationError(f"{self._path} is not a valid API key file.") from error
 
     def signer(self, key: ApiKey) -> Signer | None:
         """Returns the SPEND key behind an API key; None under a mandate."""

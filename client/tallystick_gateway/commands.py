@@ -144,7 +144,7 @@ def new_key(
     if bool(account) == bool(mandate) or bool(customer) != bool(mandate):
         raise InvalidArgument("An API key needs --account, or --mandate and --customer.")
     if mandate and daily:
-        raise InvalidArgument("--daily needs --account. A mandate has caps of its own.")
+        raise InvalidArgument("--daily requires --account. A mandate has its own caps.")
     _keys_in(directory)
     with options.session(sends=True, owner=account or None) as opened:
         client = opened.client
@@ -217,13 +217,19 @@ def limit(
     key = api_keys.get(name)
     spender = api_keys.signer(key)
     if spender is None:
-        raise InvalidArgument(f"A mandate bounds {name}.", advice="Ask the customer for another.")
+        raise InvalidArgument(
+            f"Cannot set a limit on API key {name}: it pays through a mandate, which has its own "
+            "caps.",
+            advice="Ask the customer for a new mandate.",
+        )
     with options.session(sends=True, owner=key.account) as opened:
         account = AccountId(bytes.fromhex(key.account))
         steps = opened.amount(amount, account).steps
         unit = opened.unit_of(account)
         if unit is None:
-            raise InvalidArgument("The unit is not known.", advice="Use the customer's key: -k.")
+            raise InvalidArgument(
+                "Cannot determine the account's unit.", advice="Pass the customer's key with -k."
+            )
         of_key = LimitOf.key(spender.public_key)
         zone = zone or _zone_of(opened.client, of_key)
         receipt = opened.client.limits.set(of_key, unit, steps, zone=zone)
@@ -243,12 +249,15 @@ def discount(
     by_card = [model for model, route in settings.routes.items() if route.prices is None]
     if by_card:
         raise InvalidArgument(
-            f"{by_card[0]} is sold at the prices of your card, which are the same for everybody.",
-            advice="Give its route `prices`: see docs/guides/gateway.md.",
+            f"Cannot give a discount: {by_card[0]} is priced by your rate card, which is the same "
+            "for all customers.",
+            advice="Set `prices` on the model's route: see docs/guides/gateway.md.",
         )
     steps = parse_amount(percent.replace("%", ""), {"%": 2}, unit="%").steps
     if steps >= FULL_PRICE:
-        raise InvalidArgument(f"Invalid discount: {percent}.", advice="Write less than 100.")
+        raise InvalidArgument(
+            f"Invalid discount: {percent}.", advice="Expected a percentage below 100."
+        )
     ApiKeys(directory).set_discount(name, steps)
     Report(
         {"name": name, "discount": str(steps)},
@@ -273,7 +282,7 @@ def revoke(options: Options, name: _Name, directory: _Directory = Path("gateway"
 def _keys_in(directory: Path) -> ApiKeys:
     if not (directory / FILE_NAME).is_file():
         raise ConfigurationError(
-            f"There is no gateway in {directory}.",
+            f"No gateway found in {directory}.",
             advice="Name its directory with --dir, or create one with `tallystick gateway init`.",
         )
     return ApiKeys(directory)

@@ -29,7 +29,7 @@ def lock_directory(directory: Path, *, was_moved: bool = False) -> int:
         fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except OSError as error:
         os.close(file)
-        raise ConfigurationError(f"Another gateway runs in {directory}.") from error
+        raise ConfigurationError(f"Another gateway is already running in {directory}.") from error
     inode = str(os.fstat(file).st_ino).encode()
     if was_moved or not os.fstat(file).st_size:
         os.ftruncate(file, 0)

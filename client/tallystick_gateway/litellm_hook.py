@@ -321,7 +321,7 @@ class Budgets(CustomLogger):  # type: ignore[misc]  # LiteLLM is not there when 
         call = self._calls.pop(_name_in(data), None)
         if call is None:
             raise Refusal(
-                refusals.payment_required("payment_required", "No money is held for this response.")
+                refusals.payment_required("payment_required", "No hold found for this response.")
             )
         return call
 

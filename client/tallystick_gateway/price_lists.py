@@ -31,7 +31,9 @@ def read_prices(path: Path, unit: str) -> dict[str, dict[str, str]]:
     """
     book = open_book(path, seller=Seller(unit=unit))
     if len(book.providers) != 1:
-        raise ConfigurationError(f"{path} has the prices of {len(book.providers)} providers.")
+        raise ConfigurationError(
+            f"{path} has the prices of {len(book.providers)} providers. Expected exactly one."
+        )
     (provider,) = book.providers
     card = book.card(provider, time.time_ns(), book.unit_of(provider))
     if card.unit != unit:
@@ -51,8 +53,10 @@ def _prices_of(card: Card, model: str, path: Path) -> dict[str, str]:
         is_plain = (line.tier, line.region, line.above, line.window) == (STANDARD, ANY, 0, ALWAYS)
         if not is_plain:
             raise ConfigurationError(
-                f"{path} has several prices for {line.meter.label} of {model}.",
-                advice="Publish it: tallystick card publish. The gateway then uses your card.",
+                f"{path} has several prices for {line.meter.label} of {model}, but a route "
+                "supports only one price per meter.",
+                advice="Publish the prices with `tallystick card publish`. The gateway then uses "
+                "that rate card.",
             )
         if line.same_as is None:  # a route does without those, too
             price = format_amount(line.price, "", BOOK_EXPONENT) if line.price else FREE

@@ -105,7 +105,10 @@ class Service:
         if self._quotes is not None:
             await self._quotes.load(settings.routes, settings.quoted_names)
         elif settings.quoted_names:
-            raise ConfigurationError("Prices need a price_key.", advice="Set it, and restart.")
+            raise ConfigurationError(
+                "A route sets prices, but the gateway was started without a price_key.",
+                advice="Set price_key and restart the gateway.",
+            )
         self.metrics.add_models(settings.routes)
         self.settings = settings
 
@@ -172,7 +175,9 @@ class Service:
                 pricing = await self._card_in_force(request, error.receipt.timestamp_ns)
                 return await self._reserve(request, caller.payer, pricing, prompt_tokens)
         if caller.payment is None or self.x402 is None:
-            raise refusals.payment_required("payment_required", "Send an API key, or pay by x402.")
+            raise refusals.payment_required(
+                "payment_required", "Missing payment. Send an API key, or pay by x402."
+            )
         pricing = await self._pricing(request.model, caller)
         amount = pricing.maximum(prompt_tokens, request.output_bound)
         self.x402.check(caller.payment, pricing, amount)

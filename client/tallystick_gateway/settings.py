@@ -39,7 +39,7 @@ _LEGACY_FREE: Final = "0.000000001"  # what earlier versions wrote for it
 
 def _price(value: object) -> object:
     if isinstance(value, float):
-        raise ValueError('must be text, so that it is exact: "0.15"')  # noqa: TRY004 - pydantic's
+        raise ValueError('must be quoted to stay exact, as in "0.15"')  # noqa: TRY004 - pydantic's
     return FREE if value == _LEGACY_FREE else str(value) if isinstance(value, int) else value
 
 
@@ -101,7 +101,7 @@ class Route(Section):
         if parts.scheme not in {"http", "https"} or not parts.hostname:
             raise ValueError("must be an address such as http://127.0.0.1:8000/v1")
         if parts.query or parts.fragment or parts.username is not None:
-            raise ValueError("must have no query and no password: see secret_variable")
+            raise ValueError("must not contain a query or credentials; use secret_variable instead")
         return text.rstrip("/")
 
     @field_validator("prices")
@@ -111,10 +111,10 @@ class Route(Section):
     ) -> dict[str, str] | None:
         unknown = sorted((prices or {}).keys() - _METERS.keys())
         if unknown:
-            raise ValueError(f"names {unknown[0]}, which is not a meter")
+            raise ValueError(f"has an unknown meter: {unknown[0]}")
         needed = ("input", "output") if info.data.get("max_output") else ("input",)
         if prices is not None and not prices.keys() >= {*needed}:
-            raise ValueError(f"must name {' and '.join(needed)}")
+            raise ValueError(f"must include a price for {' and '.join(needed)}")
         return prices
 
     @property

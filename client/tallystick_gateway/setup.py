@@ -68,7 +68,7 @@ def open_gateway(
     home = Path(directory)
     if (home / FILE_NAME).exists():
         raise ConfigurationError(
-            f"There is a gateway in {home}.",
+            f"A gateway already exists in {home}.",
             advice="Edit its gateway.toml, or choose another --dir.",
         )
     home.mkdir(mode=_PRIVATE, parents=True, exist_ok=True)
@@ -182,7 +182,7 @@ def issue_mandated_key(
     rows = client.mandates(signer=provider)
     row = next((each for each in rows if each.mandate == mandate), None)
     if row is None or row.payee != provider.principal:
-        raise LookupError(f"nobody has given this provider a mandate {mandate.hex()}")
+        raise LookupError(f"mandate {mandate.hex()} not found, or not given to this provider")
     payer = Payer(row.payer_account, customer, mandate=mandate)
     return ApiKeys(Path(directory)).make(name, payer)
 

@@ -40,7 +40,8 @@ class Tokenizer:
         if tokenizers.__version__.startswith("0."):
             raise ConfigurationError(
                 f"The tokenizer {name} needs tokenizers>=1, not {tokenizers.__version__}.",
-                advice="Upgrade it. LiteLLM pins an older one: there, remove `tokenizer`.",
+                advice="Upgrade the package. With LiteLLM, which pins an older version, remove the "
+                "`tokenizer` setting instead.",
             )
         folder = home / Path(name).expanduser()
         try:

@@ -247,7 +247,7 @@ class NodeConfig(BaseSettings):
         except (SavedTextError, SettingsError) as error:
             raise ConfigError(f"{path}: {error}") from error
         if config.raft_id not in config.nodes:
-            raise ConfigError(f"{path}: nodes has no entry for this node, {config.raft_id}")
+            raise ConfigError(f"{path}: `nodes` has no entry for this node, {config.raft_id}")
         return config
 
     def membership(self, genesis: Genesis, rows: bytes = b"") -> Membership:
@@ -269,7 +269,7 @@ class NodeConfig(BaseSettings):
         )
         if missing and self.raft_id in Membership.from_genesis(genesis).members:
             raise ConfigError(
-                f"{self.directory / CONFIG_FILE}: nodes has no entry for these nodes of the "
+                f"{self.directory / CONFIG_FILE}: `nodes` has no entry for these nodes of the "
                 f"ledger: {missing}"
             )
         return replace(

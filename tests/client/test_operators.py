@@ -326,7 +326,7 @@ def test_what_was_listed_is_signed_or_nothing(
     run("key", "add", "auditor", "--scope", "audit")
     second = SigningKey(OPERATORS["second"] * 32)
     with Client(cluster.endpoints, cluster.genesis, tls=None, signer=second) as client:
-        with pytest.raises(errors.InvalidArgument, match="has not listed proposal"):
+        with pytest.raises(errors.InvalidArgument, match="has not listed it"):
             client.orders.sign(1)
         (order,) = client.orders()
         # or a proposer could find two records with the same fingerprint

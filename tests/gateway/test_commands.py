@@ -64,7 +64,7 @@ def test_a_gateway_is_made_with_an_account_and_keys_of_its_own(run: Run, tmp_pat
         assert row is not None
         assert row.owner == client.principal
     again = run(f"gateway init {where} -k shop", exit_code=6)
-    assert "There is a gateway in gateway" in again["error"]["message"]
+    assert "A gateway already exists in gateway" in again["error"]["message"]
 
 
 def test_a_gateway_sells_all_models_of_a_price_list(run: Run, tmp_path: Path) -> None:
@@ -80,7 +80,7 @@ def test_a_gateway_sells_all_models_of_a_price_list(run: Run, tmp_path: Path) ->
     run("gateway new-key acme --account acme.usd")
     assert run("gateway discount acme", "12,5 %")["discount"] == "1250"
     assert ApiKeys(tmp_path / "gateway").get("acme").discount == 1_250
-    assert "less than 100" in run("gateway discount acme 100", exit_code=2)["error"]["advice"]
+    assert "below 100" in run("gateway discount acme 100", exit_code=2)["error"]["advice"]
 
 
 def test_api_keys_are_made_limited_and_revoked(run: Run, tmp_path: Path) -> None:
@@ -116,7 +116,7 @@ def test_api_keys_are_made_limited_and_revoked(run: Run, tmp_path: Path) -> None
 
 
 def test_mistakes_are_explained_and_a_copy_is_detected(run: Run, tmp_path: Path) -> None:
-    assert "no gateway in" in run("gateway keys", exit_code=6)["error"]["message"]
+    assert "No gateway found in" in run("gateway keys", exit_code=6)["error"]["message"]
     run("gateway init --model m --upstream http://127.0.0.1:1/v1 --listen 127.0.0.1:81 -k shop")
     assert Settings.load(tmp_path / "gateway").listen == "127.0.0.1:81"
     error = run("gateway new-key acme --account acme.usd -k shop", exit_code=2)["error"]

@@ -62,7 +62,7 @@ async def test_a_model_makes_either_texts_or_embeddings(place: Place) -> None:
             with pytest.raises(openai.BadRequestError, match="input"):
                 await client.embeddings.create(model="m-small", input=given)
     assert place.sent(Reserve) == []
-    with pytest.raises(ValueError, match="must name input and output"):
+    with pytest.raises(ValueError, match="must include a price for input and output"):
         Route(upstream="http://127.0.0.1/v1", max_output=1, prices={"input": "1"})
 
 

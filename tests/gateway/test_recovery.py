@@ -154,7 +154,7 @@ async def test_open_holds_without_a_journal_stop_the_start(place: Place) -> None
 
 async def test_a_directory_is_for_one_gateway(place: Place) -> None:
     async with Gateway(place.settings()):
-        with pytest.raises(ConfigurationError, match="Another gateway runs"):
+        with pytest.raises(ConfigurationError, match="Another gateway is already running"):
             await Gateway(place.settings()).__aenter__()
     async with Gateway(place.settings()):
         pass

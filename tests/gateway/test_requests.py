@@ -161,7 +161,7 @@ def test_all_forwarded_text_counts_towards_the_hold_and_the_estimate(name):
 def test_an_image_counts_by_the_route_and_not_by_its_bytes():
     image = {"type": "image_url", "image_url": {"url": PNG + "A" * 100_000}}
     assert 50 < parse(CHAT, messages=user(image)).prompt_bound() < 250
-    with pytest.raises(ApiError, match="takes no images"):
+    with pytest.raises(ApiError, match="does not accept images"):
         parse(CHAT, {"image_tokens": 0}, messages=user(image))
 
 

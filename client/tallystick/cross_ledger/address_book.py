@@ -168,8 +168,8 @@ class RemoteAddressBook:
                 )
             if share_id_prefix(old.ledger_id, new.ledger_id):
                 raise InvalidArgument(
-                    "This ledger's ID has the same prefix as the ID of a different ledger, "
-                    f"{ledger_name}.",
+                    "Suspicious introduction: its ledger ID has the same prefix as the ID of a "
+                    f"different ledger, {ledger_name}.",
                     advice=PROBABLY_FORGED,
                 )
             return

@@ -134,7 +134,8 @@ class Bridges(Resource):
             )
         if not is_here and share_id_prefix(introduction.ledger_id, self._connection.ledger_id):
             raise InvalidArgument(
-                "This ledger's ID has the same prefix as your own ledger's ID.",
+                "Suspicious introduction: its ledger ID has the same prefix as your own ledger's "
+                "ID.",
                 advice=PROBABLY_FORGED,
             )
         name = name or f"{introduction.name}@{introduction.ledger_name}"
@@ -491,7 +492,9 @@ class Bridges(Resource):
 
     def _require_usable(self, route: Route, wish: RouteRequest, via: str) -> None:
         if (route.payee, route.amount) != (wish.name, wish.amount) or via not in {"", route.agent}:
-            raise InvalidArgument("The route is for a different payee, amount or relayer.")
+            raise InvalidArgument(
+                "The route does not match this payment's payee, amount or relayer."
+            )
         agent = self._known.get(route.agent)
         found = wish.route(route.agent, agent, [route.offer], self._connection.time_in(0))
         if isinstance(found, str):

@@ -276,7 +276,7 @@ class Hold:
         """
         if self._tariff is None or not any(self._tariff.card):
             raise InvalidArgument(
-                "This hold is not priced by a rate card.",
+                "Cannot price the usage: this hold is not priced by a rate card.",
                 advice="Call observe(amount). For a hold priced by a quote, pass "
                 "reserve(quote=...), or call capture(amount, usage=...).",
             )
@@ -300,7 +300,7 @@ class Hold:
         """Prices the latest observed usage, and stores the bill if the hold covers it."""
         reading = self._reading
         if reading is None:
-            raise InvalidArgument("No usage has been observed.")
+            raise InvalidArgument("Cannot price the hold: no usage has been observed.")
         reader = self._payee or self._payer
         card = await CardReader(self._connection).card_of(
             tariff.card, tariff.model, reader, None, quote=tariff.quote

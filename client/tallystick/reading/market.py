@@ -366,7 +366,7 @@ class Listing:
             )
         if len({offer.card.row.unit for offer in priced}) > 1:
             raise InvalidArgument(
-                "The offers are in more than one unit.",
+                "Cannot compare the offers: they are in more than one unit.",
                 advice="Compare only offers in the same unit.",
             )
         return priced[0]

@@ -135,7 +135,7 @@ class Orders(Resource):
             )
         if not fingerprint and wanted not in self._shown:
             raise InvalidArgument(
-                f"This client has not listed proposal {wanted} yet.",
+                f"Cannot sign proposal {wanted} by number alone: this client has not listed it.",
                 advice="List the proposals first, then sign the one that you have reviewed.",
             )
         if found.fingerprint != (fingerprint or _fingerprint(self._shown[wanted])):

@@ -152,8 +152,8 @@ class Rules(Resource):
         lost, membership = set(raft_ids), self._membership()
         if not lost <= membership.members.keys() or not membership.can_lose(lost):
             raise InvalidArgument(
-                f"Nodes {_listed(lost)} cannot be left out: the ledger's members are "
-                f"{_listed(membership.members)}, and a majority must remain.",
+                f"Nodes {_listed(lost)} cannot be left out of the upgrade: the ledger's members "
+                f"are {_listed(membership.members)}, and a majority must remain.",
                 advice="Pass the Raft IDs of the lost nodes, as shown by `tallystick status`.",
             )
         return Approval.sign_loss(self._operator(signer), self._connection.ledger_id, version, lost)

@@ -183,7 +183,8 @@ class Projection:
             raise ConfigurationError(f"{self._path} was created by a newer version.", advice=advice)
         if ledger != self._ledger_id:
             raise ConfigurationError(
-                f"{self._path} belongs to the ledger {ledger.hex()}.", advice="Choose another file."
+                f"{self._path} belongs to a different ledger, {ledger.hex()}.",
+                advice="Choose another file.",
             )
         if version < _SCHEMA_VERSION:
             for table in sorted(tables & {*_TABLES}):
@@ -531,8 +532,8 @@ def _packed(columns: Columns) -> bytes:
     )
     if not all(0 <= value <= MAX_AMOUNT for value in values):
         raise ProjectionDamaged(
-            f"Balance out of range: the account's columns would be between {min(values)} and "
-            f"{max(values)}."
+            "Balance out of range: the account's debit and credit totals would be between "
+            f"{min(values)} and {max(values)}."
         )
     return b"".join(value.to_bytes(_AMOUNT_BYTES, "big") for value in values)
 

@@ -176,7 +176,8 @@ def require_name(name: str) -> str:
     """
     if _HEX_ID.fullmatch(name):
         raise InvalidArgument(
-            f"{name} is an id, not a name.", advice="Give the name first, then the id."
+            f"Invalid name: {name} is an id, not a name.",
+            advice="Give the name first, then the id.",
         )
     if not _NAME.fullmatch(name):
         raise InvalidArgument(

@@ -80,7 +80,7 @@ def parse_amount(
     if not unit and any(not each.symbol for each in meanings) and re.search("[.,]", plain):
         number = plain if _DECIMAL_POINT.fullmatch(plain) else "12.50"
         raise InvalidArgument(
-            f"{shown} has a point or comma but no unit.",
+            f"{shown} is ambiguous: it has a point or comma but no unit.",
             advice=f"Add the unit: {number} {example}.",
         )
     if not any(exponents.get(each.symbol or unit) for each in meanings):
@@ -162,7 +162,7 @@ def _reject_unsupported_notations(
     """Raises a specific error for negative, currency-sign and other unsupported forms."""
     if plain.startswith(("-", "\N{MINUS SIGN}")) and re.search("[0-9]", plain):
         raise InvalidArgument(
-            f"{shown} is negative.",
+            f"{shown} is negative, which is not allowed.",
             advice="Use a positive amount. The command determines the direction of the payment.",
         )
     if any(unicodedata.category(each) == "Sc" for each in plain):
@@ -172,7 +172,8 @@ def _reject_unsupported_notations(
         )
     if _SCIENTIFIC.fullmatch(plain):
         raise InvalidArgument(
-            f"{shown} is in scientific notation.", advice="Write out all digits, such as 1000."
+            f"{shown} is in scientific notation, which is not supported.",
+            advice="Write out all digits, such as 1000.",
         )
     if any(each.symbol in exponents for each in _meanings(plain.upper())) and not any(
         each.symbol in exponents for each in _meanings(plain)

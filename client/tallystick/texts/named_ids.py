@@ -93,7 +93,8 @@ class NamedIds:
         """
         if self._directory is None:
             raise InvalidArgument(
-                "A client without a profile has no address book.", advice="Leave `name` out."
+                "Cannot save the name: a client without a profile has no address book.",
+                advice="Omit `name`.",
             )
         book = self.book
         symbol = book.symbol(unit)

@@ -41,7 +41,7 @@ def require_name_size(text: str) -> str:
     size = len(text.encode("utf-8", "surrogatepass"))
     if not 1 <= size <= MAX_NAME_BYTES:
         raise InvalidArgument(
-            f"The name {_shown(text)} is {size} bytes long.",
+            f"Invalid name: {_shown(text)} is {size} bytes long.",
             advice=f"Names must be 1 to {MAX_NAME_BYTES} bytes long.",
         )
     return text

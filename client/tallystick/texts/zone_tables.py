@@ -36,7 +36,9 @@ def make(name: str, since: datetime, until: datetime) -> ZoneTable:
         raise InvalidArgument(f"Unknown time zone: {name!r}.") from error
     start, end = _seconds(since), _seconds(until)
     if not 0 <= start < end:
-        raise InvalidArgument("A table must start in 1970 or later, and must end after it starts.")
+        raise InvalidArgument(
+            "A time zone table must start in 1970 or later, and must end after it starts."
+        )
     transitions: list[tuple[TimestampNs, int]] = []
     at, offset = start, _offset_s(zone, start)
     while at < end:

@@ -204,7 +204,7 @@ class Api(ABC):
             rules |= checked | self._reserved
         for name in route.refused_fields:
             if given.get(name) is not None:
-                raise schema.unsupported(name, "The provider has turned it off. Remove it.")
+                raise schema.unsupported(name, "The provider has disabled this field. Remove it.")
         for name in self.required:
             if given.get(name) is None:
                 raise invalid_request(name, f"Missing required field: {name}.")

@@ -94,7 +94,7 @@ def _only_false(builder: Builder, value: object, path: str) -> object:
 
 def _text_only(_: Builder, value: object, path: str) -> object:
     if value != ["text"]:
-        raise schema.unsupported(path, 'Only text has a price. Send ["text"].')
+        raise schema.unsupported(path, 'Only text output is supported. Send ["text"].')
     return value
 
 
@@ -112,7 +112,7 @@ class ChoicesApi(Api):
         """Reads the number of choices and the streaming options."""
         if "best_of" not in request.fields and given.get("best_of") is not None:
             if given["best_of"] not in (1, request.choices):
-                raise schema.unsupported("best_of", "Use n, and choose among the responses.")
+                raise schema.unsupported("best_of", "Use `n` to request several choices instead.")
             request.prompt.drop("best_of")
         if request.choices > 1:
             request.fields["n"] = request.choices
@@ -153,7 +153,7 @@ class Chat(ChoicesApi):
         "thinking_budget": option,
         "store": _only_false,
         "modalities": _text_only,
-        "audio": schema.refuse("Only text has a price. Remove it."),
+        "audio": schema.refuse("Only text output is supported. Remove the field."),
     }
 
     def complete(self, request: Request, given: Json) -> None:

@@ -72,7 +72,7 @@ class Builder:
             ApiError: The route takes no images, or the server would have to fetch this one.
         """
         if not self.route.image_tokens:
-            raise unsupported_content(path, "This model takes no images. Remove them.")
+            raise unsupported_content(path, "This model does not accept images. Remove them.")
         if type(data) is not str or not data.startswith(prefix):
             raise unsupported_content(path, "Send images in the request, encoded as base64.")
         self.images += 1

@@ -284,7 +284,7 @@ class Holds:
         self._check_admission(payment.signer)  # not the principal, which is only a claim yet
         hold_id, reserve = payment.hold, payment.reserve
         if hold_id in self._submitting or hold_id in self.journal.open_holds:
-            raise PaymentRefused("This payment is in use.")
+            raise PaymentRefused("This payment is already being used by another request.")
         self._submitting.add(hold_id)
         try:
             receipt = await self._submit(payment)
@@ -317,9 +317,9 @@ class Holds:
         receipt.require_ok()
         (row,) = await self.client.holds.get([payment.hold], deadline_s=deadline_s)
         if row is None or row.created_at_ns != receipt.timestamp_ns:
-            raise PaymentRefused("The payment names another principal than its signer's.")
+            raise PaymentRefused("The payment's principal does not match its signing key.")
         if not row.is_open:
-            raise PaymentRefused("This payment was used before.")
+            raise PaymentRefused("This payment was already used. Send a new payment.")
         return receipt
 
     async def _release_payment(self, payment: X402Payment) -> None:
@@ -388,8 +388,8 @@ class Holds:
         orphans = {row.hold: OpenHold() for row in rows if row.hold not in journaled}
         if orphans and self.journal.is_new and not release_orphans:
             raise ConfigurationError(
-                f"There is no journal, but {len(orphans)} holds are open on the account. They "
-                "may be another gateway's, or this gateway's disk was wiped.",
+                f"The gateway's journal is missing, but its account has {len(orphans)} open holds. "
+                "They may be another gateway's, or this gateway's disk was wiped.",
                 advice="Give each gateway its own account. If this is the only one, start it with "
                 "--release, which makes the calls under these holds free.",
             )

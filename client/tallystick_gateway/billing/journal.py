@@ -227,8 +227,8 @@ class Journal:
                 self._replay(line.split(" "), quotes)
             except (ValueError, LookupError) as error:
                 raise ConfigurationError(
-                    f"Line {number} of {self._path} is damaged.",
-                    advice="Remove the line. Its call may stay uncharged.",
+                    f"Line {number} of {self._path} is corrupt.",
+                    advice="Remove the line. The call that it records may not be charged.",
                 ) from error
         self._length = text.rfind("\n") + 1
 

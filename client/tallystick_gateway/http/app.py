@@ -259,7 +259,9 @@ class Application:
                 raise self._upstreams.unreachable(request.route, error) from None
             counted = parse_response(data)
             if type(counted.get("input_tokens")) is not int:
-                raise UpstreamError(502, "bad_upstream", "The model server returned no count.")
+                raise UpstreamError(
+                    502, "bad_upstream", "The model server returned no token count."
+                )
             await exchange.responder.json(200, dumps(counted))
 
     async def _models(self, exchange: _Exchange) -> None:

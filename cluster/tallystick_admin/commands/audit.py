@@ -184,7 +184,9 @@ def audit_both(first: Path, second: Path, given: Given | None = None) -> Audited
     ledgers = _geneses([first, second], given.genesis)
     if ledgers[0] == ledgers[1]:
         raise InvalidArgument(
-            f"{first} and {second} belong to the same ledger.", advice="Audit each one separately."
+            f"A cross-ledger audit needs two ledgers, but {first} and {second} belong to the same "
+            "ledger.",
+            advice="Audit each one separately.",
         )
     with TemporaryFile() as one, TemporaryFile() as other:
         here, there = Extract(ledgers[0].ledger_id, one), Extract(ledgers[1].ledger_id, other)

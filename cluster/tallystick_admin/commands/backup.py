@@ -83,7 +83,7 @@ def backup(
             ) from error
         except (NodeError, OSError, TallystickError) as error:
             why = error.details if isinstance(error, TallystickError) else f"{reason_of(error)}."
-            raise CommandFailed(f"{_whole(found)}, and no further: {why}") from error
+            raise CommandFailed(f"{_whole(found)}, but could not be extended: {why}") from error
     for complaint in complaints:
         typer.echo(f"tallystick: switched to another node: {complaint}", err=True)
     options.print(_report(found, found.contents.tree.size - before.tree.size))
@@ -111,7 +111,9 @@ def _add_from(node: Path, directory: Path) -> Report:
         if any(note not in found.restorations for note in identity.restorations):
             found.write_restorations(identity.restorations)
     except (NodeError, OSError) as error:
-        raise CommandFailed(f"Nothing was added from {node}: {reason_of(error)}.") from error
+        raise CommandFailed(
+            f"Failed to extend the backup from {node}: {reason_of(error)}."
+        ) from error
     return _report(found, found.contents.tree.size - before.tree.size)
 
 

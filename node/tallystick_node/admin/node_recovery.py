@@ -94,7 +94,8 @@ def begin(directory: Path, copy: Path, raft_id: int) -> NodeIdentity:
     for name in (INCARNATION_FILE, DATABASE_DIRECTORY):
         if (directory / name).exists() and not is_begun:
             raise AlreadyInitialisedError(
-                f"{directory / name} exists: this node may still have its log and its vote"
+                f"{directory / name} exists, so recovery is not allowed: this node "
+                "may still have its log and its vote"
             )
     directory.mkdir(mode=0o700, parents=True, exist_ok=True)
     put_back(copy, directory)

@@ -327,7 +327,7 @@ class PeerStream:
             raise _PeerMismatchError("the peer did not send a valid hello")
         if hello.raft_id != self.peer or hello.ledger_id != self._hello.ledger_id:
             raise _PeerMismatchError(
-                f"the server is node {hello.raft_id} of ledger {hello.ledger_id.hex()}"
+                f"wrong peer: the server is node {hello.raft_id} of ledger {hello.ledger_id.hex()}"
             )
         if not await self._pins.accepts(self.peer, hello.incarnation):
             raise _PeerMismatchError(

@@ -248,7 +248,7 @@ class MembershipProofs:
             note = Note.parse(answer.decode())
             note = checkpoints.without_strangers(note, self.genesis, membership)
             if note.text != own.text:
-                raise LedgerError("the peer signed a different log")
+                raise LedgerError("the peer signed a checkpoint that differs from this node's")
             self._signers(note, membership)
         except (LedgerError, ValueError) as error:
             _log.warning("a peer signs a change of the nodes in a wrong way", why=str(error))

@@ -137,5 +137,5 @@ def test_a_file_of_another_ledger_is_refused(tmp_path: Path) -> None:
     path = tmp_path / "statements.sqlite"
     Projection(path, LedgerId(b"\1" * 32)).close()
     Projection(path, LedgerId(b"\1" * 32)).close()
-    with pytest.raises(ConfigurationError, match="belongs to the ledger 0101"):
+    with pytest.raises(ConfigurationError, match="belongs to a different ledger, 0101"):
         Projection(path, LedgerId(b"\2" * 32))

@@ -326,7 +326,7 @@ def test_a_file_of_an_older_version_is_made_anew(tmp_path: Path) -> None:
         db.execute("UPDATE meta SET version = 1")
         for table in ("usage", "counted"):
             db.execute(f"DROP TABLE {table}")
-    with pytest.raises(ConfigurationError, match="belongs to the ledger"):
+    with pytest.raises(ConfigurationError, match="belongs to a different ledger"):
         Projection(path, LedgerId(b"\x02" * 32))
     with Projection(path, LEDGER) as projection:
         assert projection.accounts() == []

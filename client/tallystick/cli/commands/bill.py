@@ -114,7 +114,9 @@ def _bounds(month: str) -> tuple[str, str]:
     try:
         first = date.fromisoformat(f"{month}-01")
     except ValueError as error:
-        raise InvalidArgument(f"Invalid month: {month!r}.", advice="Write 2026-12.") from error
+        raise InvalidArgument(
+            f"Invalid month: {month!r}.", advice="Expected YYYY-MM, such as 2026-12."
+        ) from error
     after = date(first.year + first.month // 12, first.month % 12 + 1, 1)
     return first.isoformat(), after.isoformat()
 

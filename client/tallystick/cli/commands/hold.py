@@ -496,7 +496,8 @@ def _destination(opened: Session, row: HoldRow) -> records.Destination:
     destination = _destinations(opened, [row]).get(row.hold)
     if destination is None:
         raise InvalidArgument(
-            "This hold has no cross-ledger destination.", advice="Omit --delivered."
+            "--delivered does not apply: this hold has no cross-ledger destination.",
+            advice="Omit --delivered.",
         )
     return destination
 

@@ -223,10 +223,10 @@ def _pair(one: _Checked, other: _Checked) -> Report:
         CommandFailed: The receipts do not form one payment.
     """
     capture, transfer = (one, other) if one.destination else (other, one)
-    both = f"{one.file} and {other.file} are genuine, but not one payment"
+    both = f"{one.file} and {other.file} are valid, but are not for the same payment"
     if capture.destination is None:
         raise CommandFailed(
-            f"{both}: neither is a capture with a destination.",
+            f"{both}: neither is the capture of a cross-ledger hold.",
             advice="Verify each receipt separately.",
         )
     try:

@@ -77,7 +77,7 @@ def add(
         registered = opened.registered(entry.id) if is_online else None
         if registered is not None and registered != Measure(symbol, exponent):
             raise InvalidArgument(
-                f"This unit is registered as {registered.symbol} with "
+                f"Wrong symbol or exponent: this unit is registered as {registered.symbol} with "
                 f"{counted(registered.exponent, 'decimal')}.",
                 advice="Add it with that symbol and exponent.",
             )

@@ -121,7 +121,8 @@ class Session:
         read = self.amount([text, amount.symbol], account)
         if read.steps > amount.steps:
             raise InvalidArgument(
-                f"{option} {text} is read as {text} {amount.symbol}, which exceeds AMOUNT.",
+                f"Ambiguous amount: {option} {text} is read as {text} {amount.symbol}, which "
+                "exceeds AMOUNT.",
                 advice=f"If that is intended, add the unit: {option} '{text} {amount.symbol}'.",
             )
         return read

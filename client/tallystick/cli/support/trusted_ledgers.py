@@ -65,7 +65,8 @@ class TrustedLedgers:
         for file, origin in origins:
             if origin not in known:
                 raise CommandFailed(
-                    f"{file} is a receipt of another ledger: {origin}, not {' or '.join(known)}.",
+                    f"{file} is a receipt of an unknown ledger: {origin}, "
+                    f"not {' or '.join(known)}.",
                     advice="Pass that ledger's genesis file with --genesis, or add a payee on it "
                     "to the address book: tallystick introduce FILE.",
                 )
