@@ -273,7 +273,7 @@ class Campaign:
 
     async def deliveries(self, way: Way) -> list:
         """Returns the relayers' transfers to the payee."""
-        pools = {company.parties[1 - way.start].account for company in self.companies}
+        pools = {each.parties[1 - way.start].account for each in self.companies}
         return [entry for entry in await way.paid() if entry.record.debit_account in pools]
 
     async def judge(self, way: Way) -> None:
@@ -311,8 +311,8 @@ class Campaign:
         """Checks that all balances match exactly."""
         accounts = [(way.here, way.payer, way.payer.account, MONEY) for way in self.ways]
         accounts += [(way.there, way.payee, way.payee.account, 0) for way in self.ways]
-        for company in self.companies:
-            for side, party, spare in zip(self.sides, company.parties, company.spares, strict=True):
+        for each in self.companies:
+            for side, party, spare in zip(self.sides, each.parties, each.spares, strict=True):
                 accounts += [(side, party, party.account, MONEY), (side, party, spare, 0)]
         for side, party, account, first in accounts:
             row = await side.client.accounts.get(account, signer=party.signer)

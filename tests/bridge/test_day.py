@@ -64,8 +64,8 @@ def test_the_day_runs_as_typed(run, page):
             cause = line.partition("# refused: ")[2]
             assert (ran.exit_code != 0) == bool(cause), (line, ran.out, ran.err)
             assert cause in ran.err.lower(), (line, ran.err)
-            for number, abroad in re.findall(r"receipt in (\d+)(@north)?\.tlog-proof", ran.out):
-                numbers.setdefault("THERE" if abroad else "HERE", number)
+            for number, remote in re.findall(r"receipt in (\d+)(@north)?\.tlog-proof", ran.out):
+                numbers.setdefault("THERE" if remote else "HERE", number)
             said.append((" ".join(words), ran.out))
     assert agent.returncode == 0
 
@@ -79,5 +79,5 @@ def test_the_day_runs_as_typed(run, page):
     assert "710.00 CNY" in answer("history swift.cny")
     assert "acme" not in answer("history swift.cny")
     assert "1000.00 CNY" in answer("limit list --principal swift")
-    assert "0 under way, 0 waiting for a person." in answer("bridge status")
+    assert "0 in progress, 0 needing attention." in answer("bridge status")
     assert "2 payments between the ledgers: 2 arrived" in answer("audit")

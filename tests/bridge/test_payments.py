@@ -169,9 +169,9 @@ async def test_a_reference_that_paid_something_else_waits_for_a_person(scene, mo
 
 
 async def test_copies_with_different_terms_never_pay_and_give_back_the_same_hold(scene):
-    async with scene.agent() as cheap, scene.agent(fee="0.06 USD") as dear:
+    async with scene.agent() as cheap, scene.agent(fee="0.06 USD") as expensive:
         await cheap.ready()
-        await dear.ready()
+        await expensive.ready()
         holds = [await scene.send() for _ in range(20)]
         ends = [await scene.ended(hold) for hold in holds]
     paid = sum(not isinstance(end, ReturnReason) for end in ends)

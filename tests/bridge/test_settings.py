@@ -36,20 +36,20 @@ async def test_each_wrong_line_of_a_route_is_named(scene):
         ({"max_amount": "1000"}, "max_amount: '1000' is not an amount in CNY"),
         ({"max_amount": "1000 USD"}, "max_amount: '1000 USD' is not an amount in CNY"),
         ({"max_amount": "1.001 CNY"}, "CNY has 2 decimals"),
-        ({"fee": 0.05}, "fee: must be text"),
-        ({"fee_percent": "101"}, "fee_ppm is 1010000"),
-        ({"min_amount": "2000 CNY"}, "more than most"),
-        ({"max_in_flight": "1 CNY"}, "max_in_flight is less than max_amount"),
-        ({"rate": None}, "rate: the units differ"),
+        ({"fee": 0.05}, "fee: must be quoted"),
+        ({"fee_percent": "101"}, "fee_ppm must be from 0 to 1000000, got 1010000"),
+        ({"min_amount": "2000 CNY"}, "greater than most"),
+        ({"max_in_flight": "1 CNY"}, "max_in_flight must be at least max_amount"),
+        ({"rate": None}, "rate: a rate is required because the units differ"),
         ({"rate": "7 CNY = 1 USD"}, "is not an amount in USD"),
-        ({"rate": "0 USD = 7 CNY"}, "no side of it can be zero"),
+        ({"rate": "0 USD = 7 CNY"}, "neither side of the rate can be zero"),
         ({"margin_hours": 0.01}, "margin_hours"),
         ({"margin_hours": 168}, "must be below 168"),
         ({"to": "swift.cny"}, "must be ACCOUNT@LEDGER"),
-        ({"to": f"{pool}@east"}, "'east', which is not under ledgers"),
-        ({"to": f"{pool}@south"}, "begins and ends on south"),
+        ({"to": f"{pool}@east"}, "'east', which is not defined under ledgers"),
+        ({"to": f"{pool}@south"}, "both ends are on south"),
         ({"to": "nobody@north"}, "to: 'nobody' is not an account"),
-        ({"to": f"{payee}@north"}, "to: the owner of the key has no account"),
+        ({"to": f"{payee}@north"}, "to: the key's owner has no account"),
         ({"spare": pool}, "spare: must be a second account in CNY"),
         ({"payers": ["nobody"]}, "'nobody' is not a principal"),
         ({"fees": "1 USD"}, "unknown setting routes.south-north.fees; did you mean fee?"),
@@ -62,12 +62,14 @@ async def test_each_wrong_line_of_a_route_is_named(scene):
 async def test_shared_accounts_and_weak_keys_are_refused(scene):
     lines = scene.company.lines()
     lines["routes"]["again"] = lines["routes"]["south-north"]
-    assert "routes.south-north has this account there, too" in await refusal(scene, lines)
+    assert "routes.south-north already uses this account in the same role" in await refusal(
+        scene, lines
+    )
     lines = scene.company.lines()
     lines["ledgers"]["north"]["key"] = await scene.north.key(scene.pool.signer, Scope.METER)
     assert "needs a SPEND or OWNER key" in await refusal(scene, lines)
     lines["ledgers"]["north"] = lines["ledgers"]["south"]
-    assert "profiles of the same ledger" in await refusal(scene, lines)
+    assert "refer to the same ledger" in await refusal(scene, lines)
 
 
 async def test_the_port_answers_nothing_but_its_questions(scene):

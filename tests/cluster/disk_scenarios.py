@@ -34,12 +34,12 @@ class Break:
     Attributes:
         apply: Makes the disk of a running node fail: (cluster, node).
         says: Strings that must all appear in the node's final log output.
-        mend: Undoes any effects that outlive the process: (cluster, node).
+        repair: Undoes any effects that outlive the process: (cluster, node).
     """
 
     apply: Callable[[Nodes, int], None]
     says: Sequence[str]
-    mend: Callable[[Nodes, int], None] = lambda _nodes, _raft_id: None
+    repair: Callable[[Nodes, int], None] = lambda _nodes, _raft_id: None
 
 
 def _prepared(nodes: Nodes) -> tuple[Traffic, AcknowledgementLog]:
@@ -65,7 +65,7 @@ def _heal(
     once.
     """
     for raft_id in broken:
-        breaking.mend(nodes, raft_id)
+        breaking.repair(nodes, raft_id)
         nodes.start(raft_id)
     nodes.ready()
     assert nodes.faults(witness) == []
@@ -119,7 +119,7 @@ def all_fail(nodes: Nodes, breaking: Break) -> None:
                 await asyncio.to_thread(_a_majority_ended, nodes, breaking)
                 assert witness.count == before
                 for raft_id in nodes.raft_ids:
-                    breaking.mend(nodes, raft_id)
+                    breaking.repair(nodes, raft_id)
                     nodes.start(raft_id)
                 await asyncio.to_thread(nodes.ready)
                 await witness.more(AFTER)

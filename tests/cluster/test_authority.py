@@ -64,10 +64,10 @@ def test_a_new_authority_takes_the_place_of_the_old_one(changeable: Nodes, tmp_p
     old, second = directory / "authority" / pki.CA_CERTIFICATE_FILE, directory / "second"
     before = nodes.layout.ca_pem
     former = identity_of(nodes.directory(2))
-    assert "no other authority" in refuse(nodes, "end", old)
+    assert "only certificate authority" in refuse(nodes, "end", old)
 
     assert {each["error"] for each in run(nodes, "add", second)["nodes"]} == {None}
-    assert "still has a certificate by it" in refuse(nodes, "end", old)
+    assert "still has a certificate signed by this CA" in refuse(nodes, "end", old)
     assert nodes.layout.ca_pem.startswith(before)
     first_day = profile_of(nodes, tmp_path, before)
     until(lambda: '"certificates": []' not in use(first_day), "a client knows the new authority")
@@ -86,7 +86,7 @@ def test_a_new_authority_takes_the_place_of_the_old_one(changeable: Nodes, tmp_p
         use(profile_of(nodes, stranger, before))
     peers = NodeConfig.load(nodes.directory(2)).membership(former.genesis).others(2)
     # which shows that it could connect
-    with pytest.raises(RecoveryRefusedError, match="node 2 runs"):
+    with pytest.raises(RecoveryRefusedError, match="node 2 is still running"):
         asyncio.run(ask_by_tls(identity_of(nodes.directory(2)), peers, 3, b""))
     elsewhere = nodes.directory(2) / CERTIFICATE_FILE
     former = replace(former, ca_pem=nodes.layout.ca_pem, certificate_path=elsewhere)

@@ -137,7 +137,7 @@ def test_two_of_three_sites_burn(nodes: Nodes, run: Run, tmp_path: Path) -> None
     burn(nodes, 1, 2, 3)
     none = run("backup", backup, "-k", "auditor")
     assert none.exit_code == 1
-    assert f"whole up to record {both - 1:,}, and no further" in none.err.splitlines()[0]
+    assert f"complete up to record {both - 1:,}, but could not be" in none.err.splitlines()[0]
     found = run("backup", backup, "--from", nodes.directory(3).with_name("lost-3"), "--json")
     assert (found.exit_code, found.json["last_sequence"]) == (0, both), found.err
 
@@ -149,9 +149,9 @@ def test_two_of_three_sites_burn(nodes: Nodes, run: Run, tmp_path: Path) -> None
         (note, 0),
     }
     homes = [nodes.directory(raft_id) for raft_id in nodes.raft_ids]
-    assert "Nobody has decided" in run("restore", backup, *homes).err
+    assert "have not signed a decision" in run("restore", backup, *homes).err
     undecided = run("restore", backup, "--decide", "-k", "operator", *homes)
-    assert f"Everything after record {both:,} would be given up" in undecided.err
+    assert f"permanently discard everything after record {both:,}" in undecided.err
     done = run("restore", backup, "--decide", "--yes", "-k", "operator", *homes)
     assert done.exit_code == 0, done.err
 
@@ -181,7 +181,7 @@ def test_with_all_logs_at_hand_nothing_is_missing(nodes: Nodes, run: Run, tmp_pa
     assert "node 1 is missing" in run("restore", backup, *two, *homes).err
     copied = tmp_path / "copy"
     shutil.copytree(ended[0], copied)
-    assert "is a copy" in run("restore", backup, *two, f"--ended={copied}", *homes).err
+    assert "was copied or restored" in run("restore", backup, *two, f"--ended={copied}", *homes).err
     whole = [*two, f"--ended={ended[0]}"]
     done = run("restore", backup, *whole, f"--signed={receipt}", *homes, "--json")
     assert (done.exit_code, done.json["missing"]) == (0, []), done.err
@@ -218,14 +218,14 @@ def _everybody_is_told(nodes: Nodes, run: Run, note: Path, kept: Path, gone: Pat
     old = note.read_text()
     told = run("checkpoint", note)
     assert told.exit_code == 1
-    assert "The operators have restored this ledger from a back-up" in told.err
+    assert "The operators restored this ledger from a backup" in told.err
     before, decisions = (note.with_name(f"{note.name}.{end}") for end in ("before", "RESTORED"))
     assert before.read_text() == old
     assert run("checkpoint", note).exit_code == 0
     assert run("verify", kept, "--restored", decisions, "--quorum", 2).exit_code == 0
     assert run("verify", gone, "--quorum", 2).exit_code == 0
     left = run("verify", gone, "--restored", decisions, "--quorum", 2)
-    assert "is not in the ledger any more" in left.err
+    assert "is no longer in the ledger" in left.err
     nodes.stop(1)
     audited = run("audit", nodes.directory(1), "--signed", before, "--signed", kept, "--json")
     assert audited.json["given_up"] == [str(before)], audited.err
@@ -244,7 +244,7 @@ def _an_old_node_comes_back(nodes: Nodes) -> None:
     assert (home / REPLACED_FILE).exists()
     nodes.start(2)
     assert nodes.exit_code(2) == ExitCode.REFUSED
-    assert "the operators have restored this ledger" in nodes.log(2)
+    assert "operators have restored this ledger" in nodes.log(2)
     home.rename(home.with_name("lost-2"))
     home.with_name("new-2").rename(home)
     nodes.start(2)

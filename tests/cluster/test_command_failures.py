@@ -9,11 +9,11 @@ from tests.client.whole_command import run
 @pytest.mark.parametrize(
     ("command", "reason"),
     [
-        ("audit {} --genesis {}", "There is no {}."),
+        ("audit {} --genesis {}", "File or directory not found: {}."),
         ("dev --dir {}", "{}: Not a directory."),
         (
             "node keys {} --raft-id 1 --authority {}",
-            "The keys cannot be made: {}: Not a directory.",
+            "Failed to create the keys: {}: Not a directory.",
         ),
     ],
 )

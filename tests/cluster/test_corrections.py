@@ -86,16 +86,16 @@ def change_over(nodes: Nodes) -> None:
     nodes.leader(1, 2)
     with Client.from_profile(nodes.layout.directory) as client:
         approvals = [client.rules.approve(2), client.rules.approve(2, signer=SECOND)]
-        with pytest.raises(errors.InvalidArgument, match="by 2 of its operators"):
+        with pytest.raises(errors.InvalidArgument, match="from 2 of its operators"):
             client.rules.upgrade(2, approvals[:1])
-        with pytest.raises(errors.ConnectionFailed, match="All nodes have to know"):
+        with pytest.raises(errors.ConnectionFailed, match="All nodes must support"):
             client.rules.upgrade(2, approvals)
         assert client.rules().version == 1
         nodes.start(3)
         nodes.ready()
         started_s = time.monotonic()
         state = client.rules.upgrade(2, approvals)
-        print(f"changed over in {time.monotonic() - started_s:.2f} s", file=sys.stderr)
+        print(f"upgraded in {time.monotonic() - started_s:.2f} s", file=sys.stderr)
         assert [each.rules_version for each in state.nodes] == [2, 2, 2]
         assert client.rules.upgrade(2, approvals).version == 2  # nothing is sent twice
 

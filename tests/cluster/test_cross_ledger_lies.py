@@ -115,5 +115,5 @@ def test_one_node_cannot_hide_the_first_payment(payer: Payer, lie, how: str) -> 
 
 
 def test_a_taken_reference_names_its_payment(payer: Payer) -> None:
-    with pytest.raises(ReferenceTaken, match=f"another payee or amount.*{payer.open.hold.hex()}"):
+    with pytest.raises(ReferenceTaken, match=f"different payee or amount.*{payer.open.hold.hex()}"):
         payer.begin(2, amount=6)

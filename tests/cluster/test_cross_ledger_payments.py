@@ -48,7 +48,7 @@ AMOUNT, PRICE, FEE = 9_000, 1_273, 23  # 90 CNY are 12.50 USD; 1 % of that is 12
 
 @pytest.fixture(scope="module")
 def shared(tmp_path_factory: pytest.TempPathFactory) -> Iterator[World]:
-    with world_in(tmp_path_factory.mktemp("abroad")) as made:
+    with world_in(tmp_path_factory.mktemp("cross-ledger")) as made:
         yield made
 
 
@@ -86,9 +86,9 @@ def test_the_cheapest_agent_pays_and_both_receipts_prove_it(world: World, alice:
     assert send(alice, route=routes[1]).price == PRICE + 40
     assert world.balances() == (mine - 2 * PRICE - 40, theirs + 2 * AMOUNT)
     assert alice.bridges.outcome(paid.hold.hex(), "alice.usd").transfer.leaf == paid.transfer.leaf
-    with pytest.raises(InvalidArgument, match="another payee, amount or agent"):
+    with pytest.raises(InvalidArgument, match="payee, amount or relayer"):
         send(alice, AMOUNT + 1, route=routes[0])
-    with pytest.raises(InvalidArgument, match="no payment to another ledger"):
+    with pytest.raises(InvalidArgument, match="no cross-ledger payment"):
         alice.bridges.outcome(bytes(16), "alice.usd")
 
 
@@ -105,7 +105,7 @@ def test_a_repeated_payment_is_found_whatever_the_agents_say(world: World, alice
             found = send(again, **once)
             assert (found.hold, found.price, found.fee) == (first.hold, PRICE, None)
             for other in ({"amount": AMOUNT + 1}, {"payee": "other@north"}):
-                with pytest.raises(ReferenceTaken, match="another payee or amount"):
+                with pytest.raises(ReferenceTaken, match="different payee or amount"):
                     send(again, **once, **other)
     assert world.balances() == after
 
@@ -113,7 +113,7 @@ def test_a_repeated_payment_is_found_whatever_the_agents_say(world: World, alice
 def test_a_reference_of_an_ordinary_hold_is_no_payment(alice: Client) -> None:
     once = {"reference": next(REFERENCES), "unique": True}
     alice.holds.reserve("alice.usd", "swift.usd", 5, expires_in_s=3_600, **once)
-    with pytest.raises(ReferenceTaken, match="something else"):
+    with pytest.raises(ReferenceTaken, match="a different request"):
         send(alice, **once)
 
 
@@ -136,7 +136,7 @@ def test_a_slow_agent_is_no_failure(world: World, alice: Client) -> None:
         send(alice, deadline_s=0.5)
     hold = raised.value.hold
     said = tallystick("outcome", "alice.usd", hold.hex(), exit_code=4)
-    assert f"Ask later: tallystick outcome alice.usd {hold.hex()}" in said
+    assert f"Check later with: tallystick outcome alice.usd {hold.hex()}" in said
     record = next(each.record for each in alice.history("alice.usd") if each.made == hold)
     assert isinstance(record, Reserve)
     blocking_calls.run(world.swift.settle(hold, record))
@@ -156,7 +156,7 @@ def test_a_hold_that_expires(world: World, alice: Client) -> None:
 
 def test_money_is_not_called_back_after_a_part_was_taken(world: World, alice: Client) -> None:
     world.swift.does = "take a part"
-    with pytest.raises(PaymentUnproved, match="named no transfer"):
+    with pytest.raises(PaymentUnproved, match="did not identify a transfer"):
         send(alice)
 
 
@@ -172,10 +172,10 @@ def test_an_agent_that_takes_the_money_has_to_prove_it(world: World, alice: Clie
         send(alice)
     assert raised.value.capture is not None
     for answer, why in (
-        (forged, "proves nothing"),
-        (lambda _: ok("\x1b[2J\n"), "proves nothing"),
-        (lambda _: ok(earlier.transfer.encode()), "do not fit"),
-        (lambda _: ok(earlier.capture.encode()), "proves nothing"),
+        (forged, "sent an invalid receipt"),
+        (lambda _: ok("\x1b[2J\n"), "sent an invalid receipt"),
+        (lambda _: ok(earlier.transfer.encode()), "two receipts do not match"),
+        (lambda _: ok(earlier.capture.encode()), "sent an invalid receipt"),
     ):
         world.swift.answers = {"receipts": answer}
         with pytest.raises(PaymentUnproved, match=why):
@@ -184,21 +184,21 @@ def test_an_agent_that_takes_the_money_has_to_prove_it(world: World, alice: Clie
     world.swift.answers = {"receipts": lambda text: not_now.pop() if not_now else ok(text)}
     assert alice.bridges.outcome(raised.value.hold, "alice.usd").amount == AMOUNT
     world.swift.does = "cheat"
-    with pytest.raises(PaymentUnproved, match="pays 8,999 steps, not 9,000"):
+    with pytest.raises(PaymentUnproved, match="pays 8,999 minor units, expected 9,000"):
         send(alice)
 
 
 @pytest.mark.parametrize(
     ("changes", "why"),
     [
-        ({"valid_until_ns": 1}, "has expired"),
+        ({"valid_until_ns": 1}, "has only an expired offer"),
         ({"from_ledger": bytes(32)}, "does not offer CNY"),
         ({"to_ledger": bytes(32)}, "does not offer CNY"),
         ({"from_unit": bytes(16)}, "does not offer CNY"),
         ({"to_unit": bytes(16)}, "does not offer CNY"),
         ({"agent_account": bytes(16)}, "does not offer CNY"),
-        ({"most": AMOUNT - 1}, "pays from 1.00 CNY to 89.99 CNY"),
-        ({"fee": 11}, "asks 12.74 USD, more than 12.73 USD"),
+        ({"most": AMOUNT - 1}, "only delivers amounts from 1.00 CNY to 89.99 CNY"),
+        ({"fee": 11}, "charges 12.74 USD, more than 12.73 USD"),
         ({"margin_s": 7 * 86_400}, "on hold for up to 605,400 s"),
     ],
 )
@@ -214,22 +214,22 @@ def test_answers_of_a_hostile_agent(world: World, monkeypatch: pytest.MonkeyPatc
     chunked = head + b"Transfer-Encoding: chunked\r\n\r\n"
     with Client.from_profile(world.south, key="alice") as alice:
         for answer, why in (
-            (ok(sign_offers([world.swift.offer], SigningKey(bytes(32)))), "did not sign"),
-            (ok('{"\\u001b[2J\\n": 1, "\\u001b[2J\\n": 1}'), "not valid"),
-            (ok("[" * 100_000), "not valid"),
+            (ok(sign_offers([world.swift.offer], SigningKey(bytes(32)))), "not signed by key"),
+            (ok('{"\\u001b[2J\\n": 1, "\\u001b[2J\\n": 1}'), "sent invalid offers"),
+            (ok("[" * 100_000), "sent invalid offers"),
             (status(302, "Location: /members/x\r\n"), "HTTP status 302"),
             (head + b"Content-Length: 999999999999\r\n\r\n", "more than"),
             (head + b"\r\n" + bytes(300_000), "more than"),
             (chunked + b"ffffff\r\n" + bytes(300_000), "more than"),
-            (chunked + b"-5\r\n", "not answer with text"),
-            (head + b"Content-Length: 1\r\nContent-Length: 2\r\n\r\nab", "not answer with text"),
+            (chunked + b"-5\r\n", "valid HTTP text"),
+            (head + b"Content-Length: 1\r\nContent-Length: 2\r\n\r\nab", "valid HTTP text"),
             (status(100), "HTTP status 100"),
-            (b"", "breaks its answer off"),
-            (head + b"A: b\r\n" * 9_999, "not answer with text"),
-            (head + b"\r\n\xff", "not answer with text"),
-            (b"SSH-2.0\r\n\r\n", "not answer with text"),
-            (head + b"Content-Length: 9\r\n\r\n", "breaks its answer off"),
-            (None, "does not answer within"),
+            (b"", "incomplete response"),
+            (head + b"A: b\r\n" * 9_999, "valid HTTP text"),
+            (head + b"\r\n\xff", "valid HTTP text"),
+            (b"SSH-2.0\r\n\r\n", "valid HTTP text"),
+            (head + b"Content-Length: 9\r\n\r\n", "incomplete response"),
+            (None, "did not respond within"),
         ):
             world.swift.answers = {"offers": lambda _, answer=answer: answer}
             with pytest.raises(NoRoute, match=why) as raised:
@@ -268,7 +268,7 @@ async def test_a_client_that_closes_leaves_the_payment_under_way(world: World) -
         waiting = asyncio.create_task(alice.bridges.outcome(begun))
         with pytest.raises(PaymentUnderWay):
             await alice.bridges.outcome(begun, deadline_s=0.1)
-    with pytest.raises(PaymentUnderWay, match="may be under way"):
+    with pytest.raises(PaymentUnderWay, match="may be in progress"):
         await asyncio.wait_for(waiting, 5)
 
 
@@ -290,7 +290,7 @@ def test_nodes_of_the_other_ledger_change(tmp_path: Path) -> None:
             blocking_calls.run(world.swift.there.proofs.members())
         tallystick("cluster", "remove", "--node", 1, "--dir", world.north)
         world.swift.answers = {"members": lambda _: status(404)}
-        with pytest.raises(PaymentUnproved, match="proves nothing") as raised:
+        with pytest.raises(PaymentUnproved, match="sent an invalid receipt") as raised:
             send(alice, via="swift")
         world.swift.answers = {}
         assert alice.bridges.outcome(raised.value.hold, "alice.usd").amount == AMOUNT
@@ -308,7 +308,9 @@ def test_the_command_shows_the_terms_and_writes_both_receipts(world: World) -> N
     assert terms in tallystick(*command, 90, "CNY", "--dry-run")
     dry = json.loads(output_of(*command, "12.50", "USD", "--dry-run", "--json"))
     assert (dry["amount"], dry["price"], dry["held_s"]) == ("8834", "1250", MARGIN_S + 600)
-    assert "asks 12.73 USD" in tallystick(*command, 90, "CNY", "--at-most", 12, "USD", exit_code=1)
+    assert "charges 12.73 USD" in tallystick(
+        *command, 90, "CNY", "--at-most", 12, "USD", exit_code=1
+    )
     assert "no unit" in tallystick(*command, 90, exit_code=2)
     assert "did you mean" in tallystick(*command[:2], "provider@nort", 9, "CNY", exit_code=2)
     tallystick(*command, 90, "CNY", "--held-days", 1, exit_code=1)

@@ -141,14 +141,18 @@ def test_two_receipts_are_one_payment_in_either_order(story, run):
     ("words", "code", "said"),
     [
         (("capture", *BOTH), 0, "The other half is not shown"),
-        (("capture", "another", *BOTH), 1, "not one payment: the capture cites record"),
-        (("capture", "capture", *BOTH), 1, "not one payment: the payment is for ledger"),
-        (("transfer", "another", *BOTH), 1, "neither is a capture with a destination"),
+        (("capture", "another", *BOTH), 1, "same payment: the capture cites record"),
+        (("capture", "capture", *BOTH), 1, "same payment: the payment is for ledger"),
+        (("transfer", "another", *BOTH), 1, "neither is the capture of a cross-ledger hold"),
         (("capture", "transfer", *BOTH, "--quorum", "2"), 1, "2 are required"),
-        (("capture", "transfer", "--profile", "a"), 1, "transfer is a receipt of another ledger"),
+        (
+            ("capture", "transfer", "--profile", "a"),
+            1,
+            "transfer is a receipt of an unknown ledger",
+        ),
         (("capture", "transfer", "--profile", "a", "--genesis", "b.bin"), 0, "end to end"),
-        (("capture", "--profile", "a", "--genesis", "b.bin"), 1, "of another ledger"),
-        (("capture", "--profile", "a", "--members", "b.json"), 2, "of another ledger"),
+        (("capture", "--profile", "a", "--genesis", "b.bin"), 1, "of an unknown ledger"),
+        (("capture", "--profile", "a", "--members", "b.json"), 2, "belongs to a different ledger"),
     ],
 )
 @pytest.mark.usefixtures("story")
@@ -201,7 +205,7 @@ def test_an_honest_agent_cannot_be_framed(story):
         **dict.fromkeys(("arrived", "cheaper", "to the agent"), "arrived"),
         **dict.fromkeys(("expired", "marked", "like a mark", "nobody"), "came back"),
         "paid and expired": "came back",  # no capture identifies the rival on B yet
-        **dict.fromkeys(("open", "paid"), "under way"),
+        **dict.fromkeys(("open", "paid"), Verdict.UNDER_WAY.value),
     }
     assert (len(payments["paid"].paid), len(payments["open"].paid)) == (1, 0)
     untied = {story.name(each.hold) for each in found.by_others}
@@ -261,12 +265,12 @@ def test_the_command_audits_both_and_fails_for_faults(run):
 @pytest.mark.parametrize(
     ("words", "code", "said"),
     [
-        (("a/node-1", "a-end.log", "--genesis", "a.bin"), 2, "of the same ledger"),
-        (("a/node-1", "b-end.log"), 2, "A file has no genesis: b-end.log"),
-        (("a/node-1", "nothing"), 2, "There is no nothing"),
-        (("a/node-1", *BOTH), 2, "2 ledgers, for 1 log"),
+        (("a/node-1", "a-end.log", "--genesis", "a.bin"), 2, "belong to the same ledger"),
+        (("a/node-1", "b-end.log"), 2, "Missing genesis for the exported log b-end.log"),
+        (("a/node-1", "nothing"), 2, "File or directory not found: nothing"),
+        (("a/node-1", *BOTH), 2, "2 ledgers for 1 log"),
         (("a/node-1", "--genesis", "b.bin"), 1, "block 1"),
-        (("a/node-1", "b/node-1", "--signed", "a.bin"), 6, "a.bin proves nothing"),
+        (("a/node-1", "b/node-1", "--signed", "a.bin"), 6, "a.bin failed verification"),
     ],
 )
 @pytest.mark.usefixtures("story")

@@ -165,7 +165,7 @@ def test_an_interrupted_demo_stops_its_nodes(tmp_path: Path, number: signal.Sign
         assert demo.stdout is not None
         assert demo.stderr is not None
         for line in demo.stdout:
-            if "nodes with mutual TLS run" in line:
+            if "nodes started with mutual TLS" in line:
                 break
         layout = ClusterLayout.open(directory)
         assert all(process_of(layout, node.raft_id) is not None for node in layout.nodes)

@@ -19,7 +19,7 @@ def test_the_leader_is_who_says_so() -> None:
 
 @pytest.mark.parametrize("roles", [("follower", "candidate", None), ("leader", "leader", None)])
 def test_no_single_leader_is_an_error(roles: tuple[str | None, ...]) -> None:
-    with pytest.raises(NotReadyError, match="nodes say that they lead"):
+    with pytest.raises(NotReadyError, match="expected exactly one leader"):
         leader_among([_state(raft_id, role) for raft_id, role in enumerate(roles, start=1)])
 
 

@@ -79,13 +79,13 @@ def test_consumers_ask_by_their_weights() -> None:
 
 def test_who_is_not_short_can_hold_the_worst_case_as_often_as_requests_run() -> None:
     plan = make_plan(USAGE, WEIGHTS, in_flight=8, seed=5)
-    dearest = max(offer.worst_case_nano for offer in OFFERS)
+    highest = max(offer.worst_case_nano for offer in OFFERS)
     for position, consumer in enumerate(plan.consumers):
         cost = sum(plan.cost_nano(job) for job in plan.jobs if job.consumer == position)
         tokens = sum(job.usage.tokens for job in plan.jobs if job.consumer == position)
         assert consumer.deposit_tokens == tokens + 8 * WORST_CASE_TOKENS
         if not consumer.is_short:
-            assert 0 <= consumer.deposit_nano - cost - 8 * dearest < NANO_PER_USD
+            assert 0 <= consumer.deposit_nano - cost - 8 * highest < NANO_PER_USD
 
 
 def test_every_sixth_gets_half() -> None:

@@ -71,7 +71,7 @@ def test_an_answer_is_paid_and_proved_after_the_end(place: Path) -> None:
         number = str(paid["receipt"])
         assert tallystick(place, "receipt", "acme.USD", number).returncode == 0
         second = tallystick(place, "dev", "--dir", str(place))
-        assert "runs in" in second.stderr
+        assert "is already running in" in second.stderr
         assert process_of(ClusterLayout.open(place), 1) is not None
     assert process_of(ClusterLayout.open(place), 1) is None
     verified = tallystick(place, "verify", f"{number}.tlog-proof")
@@ -100,9 +100,9 @@ def test_a_ledger_is_kept_and_grows_and_sells_by_a_price_list(place: Path, tmp_p
 
 def test_a_ledger_of_somebody_else_is_left_alone(tmp_path: Path) -> None:
     (tmp_path / "cluster.json").write_text("{}")
-    with pytest.raises(ConfigurationError, match="did not make"), running(tmp_path):
+    with pytest.raises(ConfigurationError, match="was not created by"), running(tmp_path):
         pass
     assert [path.name for path in tmp_path.iterdir()] == ["cluster.json"]
     (tmp_path / "cluster.json").rename(tmp_path / "dev.json")
-    with pytest.raises(ConfigurationError, match="not made to the end"), running(tmp_path):
+    with pytest.raises(ConfigurationError, match="its setup was interrupted"), running(tmp_path):
         pass

@@ -85,7 +85,7 @@ def test_a_provider_joins_and_is_part_of_the_majority(
     answer = run("join", invitation, provider.node, "--host", provider.host)
 
     assert provider.start().wait(60) == ExitCode.REFUSED
-    assert "no operator has admitted this node yet" in provider.log()
+    assert "this node has not been admitted yet" in provider.log()
 
     # With the CA key but no operator key, the node gets no further than this.
     sent = provider.node.parent / "sent.json"

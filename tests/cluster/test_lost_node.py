@@ -34,7 +34,7 @@ def test_two_of_three_nodes_change_over_and_the_third_may_come_back(tmp_path: Pa
         with Client(layout.endpoints, genesis.encode(), tls=layout.ca_pem, signer=signer) as client:
             approvals = [client.rules.approve(2, signer=key) for key in keys]
             words = [client.rules.approve_loss(2, [3], signer=key) for key in keys]
-            with pytest.raises(ConnectionFailed, match="All nodes have to know the new rules"):
+            with pytest.raises(ConnectionFailed, match="All nodes must support the new rules"):
                 client.rules.upgrade(2, approvals)
             state = client.rules.upgrade(2, approvals, lost=Lost(frozenset({3}), tuple(words)))
         assert [(each.raft_id, each.rules_version) for each in state.nodes] == [(1, 2), (2, 2)]

@@ -144,7 +144,7 @@ def test_taken_ports_are_passed_over(monkeypatch: pytest.MonkeyPatch) -> None:
         port = taken.getsockname()[1]
         monkeypatch.setattr(layout_module, "FIRST_PORT", port)
         monkeypatch.setattr(layout_module, "_first_outgoing_port", lambda: port + 1)
-        with pytest.raises(ClusterError, match="no 1 free ports"):
+        with pytest.raises(ClusterError, match="failed to find 1 free ports"):
             free_addresses(1)
 
 
@@ -154,7 +154,7 @@ def test_a_node_that_was_never_started_is_not_found(cluster: ClusterLayout) -> N
     assert (state.pid, state.status) == (None, None)
     assert log_tail(cluster, 1) == "(no log)"
     assert stop_nodes(cluster) == []
-    with pytest.raises(NodeStateError, match="does not run"):
+    with pytest.raises(NodeStateError, match="is not running"):
         kill_node(cluster, 1)
 
 
@@ -191,7 +191,7 @@ def test_a_clock_that_was_set_does_not_hide_a_node(cluster: ClusterLayout, has_s
 
 
 def test_an_unknown_node_cannot_be_started(cluster: ClusterLayout) -> None:
-    with pytest.raises(NodeStateError, match="no node 2"):
+    with pytest.raises(NodeStateError, match="node 2 not found"):
         start_node(cluster, 2)
 
 
@@ -225,7 +225,7 @@ def test_a_node_starts_on_a_full_disk_once_it_has_made_room(
 def test_a_node_runs_is_killed_comes_back_and_stops(cluster: ClusterLayout) -> None:
     start_node(cluster, 1)
     assert wait_ready(cluster) == 1
-    with pytest.raises(NodeStateError, match="runs already"):
+    with pytest.raises(NodeStateError, match="is already running"):
         start_node(cluster, 1)
     process = process_of(cluster, 1)
     assert process is not None
@@ -267,7 +267,7 @@ def test_the_reason_of_an_end_comes_alone_and_else_whole_lines(cluster: ClusterL
     assert log_tail(cluster, 1).splitlines() == lines[-len(log_tail(cluster, 1).splitlines()) :]
     log.write_text("\n".join([*lines, "tallystick node: cannot listen on 127.0.0.1:1\n"]))
     assert log_tail(cluster, 1) == "cannot listen on 127.0.0.1:1"
-    with pytest.raises(NodeFailedError, match=r"^node 1 ended: cannot listen on 127.0.0.1:1$"):
+    with pytest.raises(NodeFailedError, match=r"^node 1 exited: cannot listen on 127.0.0.1:1$"):
         wait_ready(cluster)
 
 
@@ -304,7 +304,7 @@ def test_one_node_of_three_never_leads(tmp_path: Path) -> None:
     start_node(three, 1)
     try:
         until(lambda: node_states(three)[0].status, "node 1 answers")
-        with pytest.raises(NotReadyError, match="no leader within 3 s"):
+        with pytest.raises(NotReadyError, match="no leader was elected within 3 s"):
             wait_ready(three, 3.0, nodes=1)
         (state, _, _) = node_states(three)
         assert state.status is not None

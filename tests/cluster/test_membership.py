@@ -128,7 +128,7 @@ def test_a_newcomer_is_called_off(nodes: Nodes) -> None:
         remove_node(ClusterLayout.open(directory), 5)
 
     for raft_id, call_off in ((4, interrupt), (5, remove)):
-        with pytest.raises(AdditionCancelledError, match=f"node {raft_id} was called off"):
+        with pytest.raises(AdditionCancelledError, match=f"node {raft_id} was cancelled"):
             add_node(nodes.layout, call_off)
         assert not nodes.layout.node_directory(raft_id).exists()
         assert ClusterLayout.open(directory) == nodes.layout

@@ -197,7 +197,7 @@ def test_names_become_dns_names_and_addresses(ca: pki.CertificateAuthority) -> N
 
 @pytest.mark.parametrize("raft_id", [0, -1, 2**64])
 def test_impossible_raft_ids_are_refused(ca: pki.CertificateAuthority, raft_id: int) -> None:
-    with pytest.raises(ValueError, match="Raft id"):
+    with pytest.raises(ValueError, match="invalid Raft ID"):
         pki.issue_node_certificate(ca, raft_id, now_ns=NOW_NS)
 
 
@@ -251,7 +251,7 @@ def test_a_renewed_certificate_has_the_same_key_and_names(ca: pki.CertificateAut
 
 def test_only_what_this_authority_signed_is_renewed(ca: pki.CertificateAuthority) -> None:
     stranger = pki.issue_node_certificate(pki.make_ca(now_ns=NOW_NS), 1, now_ns=NOW_NS)
-    with pytest.raises(ValueError, match="another authority"):
+    with pytest.raises(ValueError, match="a different certificate authority"):
         pki.renew_node_certificate(ca, stranger.certificate_pem, now_ns=NOW_NS)
-    with pytest.raises(ValueError, match="not that of a node"):
+    with pytest.raises(ValueError, match="not a node certificate"):
         pki.renew_node_certificate(ca, ca.certificate_pem, now_ns=NOW_NS)

@@ -45,7 +45,7 @@ def _find_again(nodes: Nodes, raft_id: int) -> None:
     found.rename(directory)
     nodes.start(raft_id)
     assert nodes.exit_code(raft_id) == ExitCode.REFUSED
-    assert "is known here with another incarnation" in nodes.log(raft_id)
+    assert "is known here with a different incarnation" in nodes.log(raft_id)
     directory.rename(found)
     newer.rename(directory)
 
@@ -102,7 +102,7 @@ def test_operators_sign_a_file_where_nodes_have_their_own_machines(nodes: Nodes)
     _lose(nodes, second)
     for raft_id in (first, second):
         refused = _run("recover", nodes.directory(raft_id), "--key", operator)
-        assert "does not answer" in str(refused.exception)
+        assert "did not respond" in str(refused.exception)
         assert "tallystick restore" in str(refused.exception)
 
 

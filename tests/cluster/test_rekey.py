@@ -43,7 +43,7 @@ def test_the_leader_gets_new_keys_while_another_node_is_away(changeable: Nodes) 
     until(lambda: not (directory / FORMER_FILE).exists(), "its former keys are removed")
 
     peers = NodeConfig.load(directory).membership(stolen.genesis).others(leader)
-    with pytest.raises(RecoveryRefusedError, match="the certificate is not in the genesis"):
+    with pytest.raises(RecoveryRefusedError, match="does not belong to a known node"):
         asyncio.run(ask_by_tls(stolen, peers, other, b""))
 
 

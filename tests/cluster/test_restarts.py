@@ -180,7 +180,7 @@ def test_a_damaged_acknowledged_entry_is_refused_until_it_is_repaired(nodes: Nod
     _replace_payload(nodes, 3, index)
     nodes.start()
     assert nodes.exit_code(3) == ExitCode.REFUSED
-    assert f"entry {index} of the log was written, but its payload" in nodes.log(3)
+    assert f"the payload of log entry {index} is missing or corrupt" in nodes.log(3)
     _goes_on_without(nodes, 3, traffic, witness)
     _repair(nodes, 3, index, witness)
 
@@ -203,7 +203,7 @@ def test_a_damaged_entry_behind_a_checkpoint_stops_the_node_when_it_is_read(node
     with pytest.raises(ConnectionFailed):
         asyncio.run(_look_up(nodes, 3, traffic.party_of(envelope.signer), envelope.envelope_id))
     assert nodes.exit_code(3) == ExitCode.FATAL
-    assert f"entry {index} of the log was written, but its payload" in nodes.log(3)
+    assert f"the payload of log entry {index} is missing or corrupt" in nodes.log(3)
     _goes_on_without(nodes, 3, traffic, witness)
     _repair(nodes, 3, index, witness)
 
@@ -243,15 +243,15 @@ def test_an_emptied_directory_does_not_start_and_is_no_old_friend(nodes: Nodes) 
     mark.write_bytes(content)
     rocks = directory / DATABASE_DIRECTORY / "rocks"
     rocks.rename(directory / "elsewhere")
-    _is_refused(nodes, 3, "`tallystick node recover` brings it back")
+    _is_refused(nodes, 3, "`tallystick node recover` to bring it back")
     (directory / "elsewhere").rename(rocks)
     shutil.rmtree(directory / DATABASE_DIRECTORY)
     _is_refused(nodes, 3, f"{mark} is missing")
     (directory / DATABASE_DIRECTORY).mkdir()
     forget(directory)
-    _is_refused(nodes, 3, "`tallystick node recover` brings it back")
+    _is_refused(nodes, 3, "`tallystick node recover` to bring it back")
     initialise(directory, nodes.layout.genesis, 3)
-    _is_refused(nodes, 3, "is known here with another incarnation")
+    _is_refused(nodes, 3, "is known here with a different incarnation")
     _goes_on_without(nodes, 3, traffic, witness)
 
 

@@ -63,12 +63,14 @@ async def test_a_rolling_restart_hands_over_before_calls_end_and_stops_at_a_lost
     successor = await asyncio.to_thread(nodes.leader)
     first = next(raft_id for raft_id in nodes.raft_ids if raft_id != successor)
     (nodes.directory(first) / INCARNATION_FILE).unlink()
-    with pytest.raises(NodeFailedError, match=f"node {first} ended; not restarted: node") as failed:
+    with pytest.raises(
+        NodeFailedError, match=f"node {first} exited; not restarted: node"
+    ) as failed:
         await asyncio.to_thread(restart_nodes, nodes.layout)
     assert INCARNATION_FILE in str(failed.value)
     for raft_id, process in after.items():
         assert raft_id == first or process_of(nodes.layout, raft_id) == process
-    with pytest.raises(NodeStateError, match=f"node {first} does not run"):
+    with pytest.raises(NodeStateError, match=f"node {first} is not running"):
         restart_nodes(nodes.layout)
 
 

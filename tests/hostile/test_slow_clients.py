@@ -229,7 +229,7 @@ async def test_slow_and_deaf_clients_are_cut_off(arena: Arena) -> None:
     assert heard.sent < 40 * MIB
     # With a zero window the client cannot receive even the trailers until it opens the window.
     assert not heard.ended_early
-    assert b"an answer was not taken" in heard.told
+    assert b"the client did not read a response" in heard.told
     assert hello.result() < 2 * limits.HANDSHAKE_TIMEOUT_MS / 1_000
     assert held_mib - before < 200
     assert at_the_end - before < 150

@@ -39,7 +39,7 @@ def test_a_key_that_is_not_there_revoked_or_over_is_nobody() -> None:
         access.reader_of(KEY, None, 10)
     with pytest.raises(UnauthenticatedError, match="revoked"):
         access.reader_of(KEY, key_row(revoked=True), 10)
-    with pytest.raises(UnauthenticatedError, match=r"time of the key .* is over"):
+    with pytest.raises(UnauthenticatedError, match=r"the key .* has expired"):
         access.reader_of(KEY, key_row(until_ns=10), 10)
     assert access.reader_of(KEY, key_row(until_ns=11), 10).principal == ALICE
 
@@ -50,7 +50,7 @@ def test_scopes_that_read_no_accounts_are_told_so(scope: Scope) -> None:
     if scope in SEE_ACCOUNTS:
         access.require_account_reader(reader)
     else:
-        with pytest.raises(DeniedError, match=f"scope {scope.name} reads no accounts"):
+        with pytest.raises(DeniedError, match=f"scope {scope.name} cannot read accounts"):
             access.require_account_reader(reader)
 
 
@@ -58,7 +58,7 @@ def test_scopes_that_read_no_accounts_are_told_so(scope: Scope) -> None:
 def test_envelopes_are_asked_for_by_their_principal(scope: Scope) -> None:
     reader = Reader(ALICE, scope)
     if scope not in SEE_ENVELOPES:
-        with pytest.raises(DeniedError, match=f"scope {scope.name} reads no envelopes"):
+        with pytest.raises(DeniedError, match=f"scope {scope.name} cannot read envelopes"):
             access.require_envelope_reader(reader, ALICE)
         return
     access.require_envelope_reader(reader, ALICE)

@@ -86,19 +86,19 @@ async def test_no_bit_can_be_changed(ledger: Ledger) -> None:
 async def test_what_is_missing_is_noticed(ledger: Ledger) -> None:
     blocks = [*FileBlocks(io.BufferedReader(io.BytesIO(ledger.log)))]
     assert b"".join(blocks) == ledger.log
-    with pytest.raises(AuditError, match="this one ends before"):
+    with pytest.raises(AuditError, match="this log is shorter"):
         ledger.audited(b"".join(blocks[:-1]))
     with pytest.raises(AuditError, match="block 3"):
         ledger.audited(b"".join(blocks[:2] + blocks[3:]))
     for end in (len(ledger.log) - 1, len(b"".join(blocks[:-1])) + 5):
-        with pytest.raises(AuditError, match="ends in the middle"):
+        with pytest.raises(AuditError, match="is truncated"):
             ledger.audited(ledger.log[:end])
     assert ledger.audited(b"", signed={}).blocks == 0
 
 
 async def test_another_past_is_not_the_one_that_was_signed(ledger: Ledger) -> None:
     size = max(ledger.signed)
-    with pytest.raises(AuditError, match="this is another log, or was changed"):
+    with pytest.raises(AuditError, match="This is a different log, or it was modified"):
         ledger.audited(signed={size: bytes(32)})
 
 

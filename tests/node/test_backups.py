@@ -159,7 +159,7 @@ async def test_old_log_is_copied_from_its_segments(world: World, backup: Backup)
 async def test_only_auditors_read_the_log(world: World, backup: Backup) -> None:
     keys = (world.operator, world.alice.owner.key, world.alice.keys[Scope.READ])
     for key in keys:
-        with pytest.raises(AccessDenied, match="AUDIT keys do"):
+        with pytest.raises(AccessDenied, match="use an AUDIT key"):
             await run(world, backup, key=key)
     assert backup.contents.tree.size == 0
 
@@ -174,10 +174,10 @@ async def test_a_node_that_gives_another_log_is_not_believed(world: World, backu
         return block[:-1] + bytes([block[-1] ^ 1])
 
     for spoil, why in (
-        (lambda page: page[:1] + page[2:], "is wrong"),
-        (lambda page: [(changed(block), rows) for block, rows in page], "is wrong"),
-        (lambda page: [(block, b"") for block, _ in page], "1 have signed another one"),
-        (lambda page: page[:0], "lacks a part"),
+        (lambda page: page[:1] + page[2:], "invalid block"),
+        (lambda page: [(changed(block), rows) for block, rows in page], "invalid block"),
+        (lambda page: [(block, b"") for block, _ in page], "1 signed a different log"),
+        (lambda page: page[:0], "is missing part of the log"),
     ):
         with pytest.raises(BackupError, match=why):
             await run(world, backup, spoil=spoil)
@@ -202,7 +202,7 @@ async def test_another_node_helps_out(
         backing_up, "_survey", lambda *given: ([endpoint, endpoint], survey(*given)[1])
     )
     (complaint,) = await run(world, backup, spoil=once)
-    assert complaint.startswith(f"{endpoint}: the block at record 1 is wrong")
+    assert complaint.startswith(f"{endpoint}: invalid block at record 1")
     assert audited(backup) == world.node.kernel.state_digest()
 
 
@@ -227,9 +227,9 @@ async def test_damage_is_found_and_stops_the_next_run(world: World, backup: Back
             path.unlink()
         else:
             path.write_bytes(damaged)
-        with pytest.raises(BackupError, match=r"damaged|shorter|cannot be read"):
+        with pytest.raises(BackupError, match=r"corrupt|truncated|failed to read"):
             backup.read_back()
-        with pytest.raises(BackupError, match=r"damaged|shorter|cannot be read"):
+        with pytest.raises(BackupError, match=r"corrupt|truncated|failed to read"):
             Writer(backup)
 
 
@@ -249,11 +249,11 @@ async def test_who_edits_a_back_up_and_its_hashes_is_found_out(
     (backup.directory / CONTENTS_FILE).write_bytes(edited.encode())
     found = Backup(backup.directory)
     found.read_back()
-    with pytest.raises(AuditError, match="this one ends before"):
+    with pytest.raises(AuditError, match="this log is shorter"):
         audited(found)
     edited = replace(edited, tree=Frontier().extended([bytes(32)] * (edited.tree.size - 1)))
     (backup.directory / CONTENTS_FILE).write_bytes(edited.encode())
-    with pytest.raises(BackupError, match="not what the nodes have signed"):
+    with pytest.raises(BackupError, match="does not match the checkpoint that nodes signed"):
         Backup(backup.directory).signed()
 
 
@@ -356,15 +356,15 @@ async def test_who_edits_a_decision_decides_nothing(
 ) -> None:
     await run(world, backup)
     home = kept(world, tmp_path / "node-1")
-    with pytest.raises(InvalidArgument, match="Nobody has decided"):
+    with pytest.raises(InvalidArgument, match="have not signed a decision"):
         restore(Options(), backup.directory, [home])
     good = decided(world.operator, backup)
     path = backup.directory / RESTORED_FILE
     path.write_text(good.encode().replace("restored/v1", "restored/v2"))
-    with pytest.raises(CommandFailed, match="restores no ledger"):
+    with pytest.raises(CommandFailed, match="invalid restore statement"):
         restore(Options(), backup.directory, [home])
     path.write_text(good.encode().replace("\n-\n", f"\n{'A' * 43}=\n"))
-    with pytest.raises(CommandFailed, match="is not good"):
+    with pytest.raises(CommandFailed, match="invalid signature"):
         restore(Options(), backup.directory, [home])
     assert not (home / INCARNATION_FILE).exists()
 
@@ -378,7 +378,7 @@ async def test_a_ledger_that_lives_is_not_given_up(
     decide = partial(
         restore, Options(key=Path("operator")), backup.directory, decide=True, yes=True
     )
-    with pytest.raises(InvalidArgument, match="it lives"):
+    with pytest.raises(InvalidArgument, match="Cannot restore a running ledger"):
         await asyncio.to_thread(decide)
     assert not (backup.directory / RESTORED_FILE).exists()
 
@@ -396,7 +396,7 @@ async def test_a_node_with_another_log_adds_nothing(tmp_path: Path) -> None:
     add(Options(), backup, node=home)
     before = Backup(backup).contents
     assert (before.tree.size, len(Backup(backup).private_keys())) == (10, 0)
-    with pytest.raises(CommandFailed, match="this is another log, or was changed"):
+    with pytest.raises(CommandFailed, match="This is a different log, or it was modified"):
         add(Options(), backup, node=other)
     assert Backup(backup).contents == before
     add(Options(), backup, node=home)
@@ -418,7 +418,7 @@ async def test_it_takes_as_many_operators_as_the_genesis_says(tmp_path: Path) ->
     key = tmp_path / "operator.key"
     for _ in range(2):
         shutil.copy(layout.directory / KEYS_DIRECTORY / OPERATOR_KEY_FILE, key)
-        with pytest.raises(InvalidArgument, match="takes 1 more operator"):
+        with pytest.raises(InvalidArgument, match="needs 1 more operator"):
             restore(Options(key=key), backup, [new], decide=True, yes=True)
     write_key_file(key, new_key_file(b"\x52" * 32), replace=True)
     restore(Options(key=key), backup, [new], decide=True, yes=True)
@@ -442,7 +442,7 @@ async def test_a_revoked_key_decides_nothing(tmp_path: Path) -> None:
     found.write_restorations([decided(thief, found)])
     shutil.copytree(home / IDENTITY_DIRECTORY, new / IDENTITY_DIRECTORY)
     shutil.copy(home / CONFIG_FILE, new)
-    with pytest.raises(InvalidArgument, match="takes 1 more operator"):
+    with pytest.raises(InvalidArgument, match="needs 1 more operator"):
         restore(Options(), backup, [new])
     assert not (new / INCARNATION_FILE).exists()
 
@@ -466,7 +466,7 @@ async def test_a_node_that_is_made_from_it_has_the_same_ledger(
     make_node(home, backup, 1, [decided(world.operator, backup)])
     identity = NodeIdentity.load(home, 1)
     assert identity.lineage != identity.ledger_id == world.ledger_id
-    with pytest.raises(AlreadyInitialisedError, match="may have acknowledged more"):
+    with pytest.raises(AlreadyInitialisedError, match="may have acknowledged entries"):
         check_directory(home, backup, 1)
     client, peer = free_addresses(2)
     addresses = {"listen_client": client, "listen_peer": peer, "listen_metrics": None}

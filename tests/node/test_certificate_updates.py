@@ -126,7 +126,7 @@ def test_nobody_has_the_hosts_of_others_renewed(
     monkeypatch.setattr(ssl, "get_server_certificate", lambda *_, **__: shown.decode())
     assert nodes.certificate_of(member) == shown
     monkeypatch.setattr(ssl, "get_server_certificate", lambda *_, **__: false.decode())
-    with pytest.raises(ClusterError, match="no known authority"):
+    with pytest.raises(ClusterError, match="not signed by a trusted CA"):
         nodes.certificate_of(member)
 
 

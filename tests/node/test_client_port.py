@@ -80,11 +80,13 @@ async def test_who_takes_an_answer_too_late_is_cut_off(monkeypatch: pytest.Monke
     async with echoing(monkeypatch) as (address, book):
         with await asyncio.to_thread(_deaf, address) as connection:
             # Wait twice the write timeout. A longer wait does no harm.
-            assert b"not taken" not in await asyncio.to_thread(_trailers, connection, 0.5)
+            assert b"did not read" not in await asyncio.to_thread(_trailers, connection, 0.5)
             assert not connection.has_ended(1)
             assert book.open_calls == 1
             connection.open_window(1, 1_000)
-            assert b"not taken within" in await asyncio.to_thread(_trailers, connection, 10)
+            assert b"did not read a response within" in await asyncio.to_thread(
+                _trailers, connection, 10
+            )
             assert connection.has_ended(1)
         await asyncio.wait_for(book.emptied.wait(), 20)
 

@@ -282,7 +282,7 @@ def test_a_restored_node_asks_all_others_before_it_votes(tmp_path: Path) -> None
     assert doubt is not None
     node.fitness.judge()
     assert node.kinds == [AlarmKind.OLDER_COPY]
-    assert "before node 2, node 3 can be asked" in node.alarms[0].detail
+    assert "until it can reach node 2, node 3" in node.alarms[0].detail
     node.fitness.compare_logs(2, HealthProbe(0, 0, 0, 7, 6, 40), 0)
     assert not doubt.allows(99, (99, 99)), "the third may have more"
     node.fitness.compare_logs(3, HealthProbe(0, 0, 0, 8, 8, 90), 0)

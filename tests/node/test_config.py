@@ -73,7 +73,7 @@ def test_the_settings_place_each_node_of_the_ledger(tmp_path: Path) -> None:
     assert [each.ledger_key for each in members] == [each.ledger_key for each in genesis.nodes]
     # Settings for a node that is not in the ledger are ignored.
     assert list(config.membership(make_genesis(node_count=1)).members) == [1]
-    with pytest.raises(ConfigError, match=r"node\.toml: nodes has no entry for .* ledger: 3, 4$"):
+    with pytest.raises(ConfigError, match=r"node\.toml: `nodes` has no entry for .* ledger: 3, 4$"):
         config.membership(make_genesis(node_count=4))
 
 
@@ -121,13 +121,16 @@ def test_the_environment_beats_the_file(tmp_path: Path, monkeypatch: pytest.Monk
             MINIMAL.replace("\npeer", "\npear", 1),
             r"line 7: nodes\.1\.pear is unknown; did",
         ),
-        (MINIMAL.replace('"127.0.0.1:7102"\n\n', "7102\n\n"), "listen_peer must be text in quotes"),
+        (
+            MINIMAL.replace('"127.0.0.1:7102"\n\n', "7102\n\n"),
+            "listen_peer must be a string in quotes",
+        ),
         (MINIMAL.replace(":7002", "", 1), "line 3: listen_client must be HOST:PORT"),
         (MINIMAL.replace("127.0.0.1:7002", "::1:7002", 1), "HOST:PORT"),
         (MINIMAL + "\n[log]\nlevel = 'loud'\n", "log.level must be 'debug', 'info'"),
         (MINIMAL.replace("raft_id = 2\n", ""), "raft_id is missing"),
         (MINIMAL + "\n[raft]\nheartbeat_ticks = 20\n", "line 14: raft must have heartbeat_ticks"),
-        ("raft_id = ", r"node\.toml: line 1, column 10: a value is missing"),
+        ("raft_id = ", r"node\.toml: line 1, column 10: missing or invalid value"),
         ("raft_id = " + "[" * 5_000, "node.toml"),
     ],
 )
@@ -139,7 +142,11 @@ def test_a_bad_setting_is_named(tmp_path: Path, text: str, named: str) -> None:
 @pytest.mark.parametrize(
     ("name", "value", "told"),
     [
-        ("REFLECTON", "false", "unknown environment variable TALLYSTICK_REFLECTON; did you mean .*REFLECTION"),
+        (
+            "REFLECTON",
+            "false",
+            "unknown environment variable TALLYSTICK_REFLECTON; did you mean .*REFLECTION",
+        ),
         ("LOG_LEVEL", "warning", "did you mean TALLYSTICK_LOG__LEVEL"),
         ("ENDPOINT", "a:1", "did you mean TALLYSTICK_ENDPOINTS"),
         ("RAFT__TICK_MS", "often", "^TALLYSTICK_RAFT__TICK_MS must be a whole number, not 'often'"),

@@ -86,10 +86,10 @@ def test_applying_an_older_entry_does_not_allow_proposals(net: Net) -> None:
 def test_a_proposal_that_does_not_continue_the_log_is_a_defect(net: Net) -> None:
     leader = net.elect()
     made = block(ChainTip(7, 0))
-    with pytest.raises(ValueError, match="does not continue"):
+    with pytest.raises(ValueError, match="does not extend the chain"):
         leader.shell.propose(made, after(made))
     made = block(leader.shell.tip)
-    with pytest.raises(ValueError, match="does not continue"):
+    with pytest.raises(ValueError, match="does not extend the chain"):
         leader.shell.propose(made, ChainTip(99, 99))
     assert leader.shell.uncommitted_entries == 0
 
@@ -583,9 +583,9 @@ def test_the_chain_refuses_gaps_and_replacing_what_is_applied() -> None:
     made = block(ChainTip(10, 100), records=3)
     assert chain.extend([(6, 1, made), (7, 2, b"")]) == 0
     assert chain.tip == ChainTip(13, 103)
-    with pytest.raises(ValueError, match="does not follow"):
+    with pytest.raises(ValueError, match="does not continue the log"):
         chain.extend([(9, 2, b"")])
-    with pytest.raises(ValueError, match="does not follow"):
+    with pytest.raises(ValueError, match="does not continue the log"):
         chain.extend([(5, 2, b"")])
     assert chain.extend([(6, 3, b"")]) == 64
     assert (chain.last, chain.tip) == (6, ChainTip(10, 100))

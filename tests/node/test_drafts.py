@@ -37,7 +37,7 @@ def test_a_ledger_that_never_followed_the_draft_can_change_over(
 def test_each_draft_is_refused(tmp_path: Path, noted: bytes, draft: str) -> None:
     (tmp_path / DRAFT_FILE).write_bytes(noted)
     for _ in range(2):
-        with pytest.raises(DraftRulesError, match=f"follows {draft} of rules version 3"):
+        with pytest.raises(DraftRulesError, match=f"uses {draft} of rules version 3"):
             refuse_draft(tmp_path, 3)
 
 
@@ -53,5 +53,5 @@ def test_a_node_of_a_draft_does_not_start(tmp_path: Path) -> None:
         env=launch_environment(os.environ),
     )
     assert ran.returncode == ExitCode.REFUSED, ran.stderr
-    assert "this directory follows draft 2" in ran.stderr.splitlines()[-1]
+    assert "this directory uses draft 2" in ran.stderr.splitlines()[-1]
     assert "Traceback" not in ran.stderr

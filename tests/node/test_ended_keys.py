@@ -68,7 +68,7 @@ async def test_open_lanes_end_with_their_keys(cluster):
     with capture_logs() as said:
         await cluster.until(lambda: thief.running.fitness.is_unknown, "both refuse it")
         await cluster.until(
-            lambda: sum("does not show the key" in each.get("why", "") for each in said) >= 4,
+            lambda: sum("presented a different key" in each.get("why", "") for each in said) >= 4,
             "both have dialled both lanes again",
         )
     had = thief.running.status().last_index
@@ -147,7 +147,7 @@ async def test_a_refusal_with_ended_keys_ends_no_node(cluster, monkeypatch):
     with capture_logs() as said:
         await cluster.until(
             lambda: (
-                sum("does not show the key" in each.get("why", "") for each in said) >= 4
+                sum("presented a different key" in each.get("why", "") for each in said) >= 4
                 or any(node.ended for node in cluster.up)
             )
         )

@@ -257,7 +257,7 @@ async def test_a_foreign_history_answers_as_that_of_nobody(world: World) -> None
         foreign = await world.asked(question, signer.key)
         assert foreign == await world.asked(nobody, signer.key)
         assert not pb.ListRecordsResponse.FromString(foreign).records
-    with pytest.raises(errors.AccessDenied, match="reads no accounts"):
+    with pytest.raises(errors.AccessDenied, match="cannot read accounts"):
         await world.client.list_records(world.alice)  # signed by the operator
     with pytest.raises(errors.AccessDenied, match="not registered"):
         await world.client.list_records(world.alice, signer=SigningKey(b"\xee" * 32))
@@ -461,7 +461,7 @@ async def test_a_node_has_so_many_watches_and_no_more(
     monkeypatch.setattr(service, "MAX_WATCHES", 0)
     monkeypatch.setattr(world.client._connection, "read_deadline_s", 0.2)
     watch = world.client.watch(world.alice, signer=world.market.alice)
-    with pytest.raises(errors.ConnectionFailed, match="watches are open"):
+    with pytest.raises(errors.ConnectionFailed, match="too many open watches"):
         await anext(watch)
 
 

@@ -70,7 +70,7 @@ def authority(tmp_path: Path) -> Path:
 def test_the_file_says_the_same_after_each_way(answer: JoinFile) -> None:
     for each in (INVITATION, answer):
         assert JoinFile.parse(each.text) == each
-    with pytest.raises(JoiningError, match="nobody has answered"):
+    with pytest.raises(JoiningError, match="has no proposal yet"):
         _ = INVITATION.details
 
 
@@ -96,7 +96,7 @@ def test_a_node_does_not_start_before_it_is_admitted(answer: JoinFile, node: Pat
     forged = pki.grant_certificate(other, 4, answer.certificate, now_ns=NOW_NS, names=())
     for certificate in (answer.certificate, forged, b""):
         (node / JOINING_FILE).write_text(replace(answer, certificate=certificate).text)
-        with pytest.raises(JoiningError, match="no operator has admitted"):
+        with pytest.raises(JoiningError, match="has not been admitted"):
             complete(node)
     assert (node / IDENTITY_DIRECTORY / CERTIFICATE_FILE).read_bytes() == answer.certificate
 
@@ -106,7 +106,7 @@ def test_a_node_takes_no_file_of_another_one(answer: JoinFile, node: Path, tmp_p
     foreign = replace(answer, genesis=replace(GENESIS, origin="other.example"))
     for file in (second, foreign):
         (node / JOINING_FILE).write_text(file.text)
-        with pytest.raises(JoiningError, match="another node"):
+        with pytest.raises(JoiningError, match="a different node"):
             complete(node)
 
 
@@ -114,13 +114,13 @@ def test_damaged_files_say_so() -> None:
     text = INVITATION.text
     changed = text.replace('"raft_id": 4', '"raft_id": 5')
     for damaged in ("", "{}", "[]", text[:-100], text.replace("genesis", "genesys"), changed):
-        with pytest.raises(JoiningError, match="damaged on its way"):
+        with pytest.raises(JoiningError, match="corrupted in transit"):
             JoinFile.parse(damaged)
 
 
 def test_an_old_invitation_ends() -> None:
     INVITATION.require_time(NOW_NS + VALID_NS)
-    with pytest.raises(JoiningError, match="has ended"):
+    with pytest.raises(JoiningError, match="has expired"):
         INVITATION.require_time(NOW_NS + VALID_NS + 1)
 
 
@@ -128,7 +128,7 @@ def test_an_operator_signs_only_what_the_provider_made(answer: JoinFile, tmp_pat
     """Whoever delivers the file could substitute their own node."""
     swapped = _make(INVITATION, tmp_path / "thief", PLACE)
     for fingerprint in (answer.fingerprint, swapped.fingerprint[:15], ""):
-        with pytest.raises(JoiningError, match="not its fingerprint"):
+        with pytest.raises(JoiningError, match="fingerprint does not match"):
             _check(swapped, fingerprint, MEMBERSHIP)
 
 
@@ -153,7 +153,7 @@ def test_no_other_order_is_signed_in_its_place(answer: JoinFile, order: Quorum |
 def test_a_used_invitation_admits_nobody_else(answer: JoinFile, tmp_path: Path) -> None:
     first = _make(INVITATION, tmp_path / "first", PLACE)
     taken = Membership.from_rows(GENESIS, first.nodes_with_newcomer)
-    with pytest.raises(JoiningError, match="another node has joined as node 4"):
+    with pytest.raises(JoiningError, match="another node has already joined as node 4"):
         _check(answer, answer.fingerprint, taken)
     _check(first, first.fingerprint, taken)  # the command may be repeated
 
@@ -165,13 +165,13 @@ def test_a_used_invitation_admits_nobody_else(answer: JoinFile, tmp_path: Path) 
 def test_a_certificate_never_passes_for_another_node(tmp_path: Path, host: str) -> None:
     """Clients identify a node by its TLS host name, and peers by a name like `node-1`."""
     answer = _make(INVITATION, tmp_path / "node", NodeAddresses(f"{host}:1", "node4.example:2"))
-    with pytest.raises(JoiningError, match="could pass for another node"):
+    with pytest.raises(JoiningError, match="impersonate another node"):
         _check(answer, answer.fingerprint, MEMBERSHIP)
 
 
 def test_a_node_is_somewhere(tmp_path: Path) -> None:
     answer = _make(INVITATION, tmp_path / "node", NodeAddresses("node4.example:1", "nowhere"))
-    with pytest.raises(ConfigurationError, match="'nowhere' is no endpoint"):
+    with pytest.raises(ConfigurationError, match="Invalid endpoint: 'nowhere'"):
         _check(answer, answer.fingerprint, MEMBERSHIP)
 
 
@@ -185,7 +185,7 @@ def test_a_node_that_has_left_gets_no_new_certificate(answer: JoinFile) -> None:
 
 def test_a_broken_certificate_says_so(answer: JoinFile) -> None:
     broken = replace(answer, certificate=b"none")
-    with pytest.raises(JoiningError, match="certificate is damaged"):
+    with pytest.raises(JoiningError, match="certificate in the file is corrupt"):
         _check(broken, broken.fingerprint, MEMBERSHIP)
 
 
@@ -195,7 +195,7 @@ def test_who_does_not_hold_a_key_gets_no_certificate_for_it(
     """The file pairs the provider's own proposal with another node's certificate."""
     other = _make(INVITATION, tmp_path / "other", PLACE)
     mixed = replace(answer, certificate=other.certificate)
-    with pytest.raises(JoiningError, match="another key than its order"):
+    with pytest.raises(JoiningError, match="does not match the key in its membership record"):
         _check(mixed, mixed.fingerprint, MEMBERSHIP)
     issued = pki.issue_node_certificate(AUTHORITY, 1, now_ns=NOW_NS).certificate_pem
     with pytest.raises(ValueError, match="not signed by its own key"):
@@ -203,7 +203,7 @@ def test_who_does_not_hold_a_key_gets_no_certificate_for_it(
     certificate = _certify(answer, authority, AUTHORITY.certificate_pem)
     key = answer.details.keys.transport_identity
     assert is_good_certificate(certificate, key, AUTHORITY.certificate_pem)
-    with pytest.raises(ConfigurationError, match="no TLS authority"):
+    with pytest.raises(ConfigurationError, match="No certificate authority found"):
         _certify(answer, tmp_path, AUTHORITY.certificate_pem)
 
 
@@ -217,7 +217,7 @@ def test_nobody_gets_the_keys_of_a_living_node_replaced_unseen(tmp_path: Path) -
             _check(taking, taking.fingerprint, MEMBERSHIP, named)
     _check(taking, taking.fingerprint, MEMBERSHIP, 2)
     unknown = make_keys(replace(known, raft_id=7), tmp_path / "7", PLACE, NodeOperation.CHANGE)
-    with pytest.raises(JoiningError, match="has no node 7"):
+    with pytest.raises(JoiningError, match="node 7 is not a member"):
         _check(unknown, unknown.fingerprint, MEMBERSHIP, 7)
 
 
@@ -239,7 +239,7 @@ def test_one_node_does_not_say_who_the_others_are(monkeypatch: pytest.MonkeyPatc
     assert found.voters == {1, 2, 3}
     assert "node1.example:7401" in found.members[1].addresses
     del told[2]
-    with pytest.raises(ClusterError, match="one of them lies"):
+    with pytest.raises(ClusterError, match="one of them is faulty or malicious"):
         agreed_membership.agreed_membership(GENESIS, b"", ())
     del told[0]  # a single known node has to be trusted
     assert agreed_membership.agreed_membership(GENESIS, b"", ()).rows == MEMBERSHIP.table

@@ -50,17 +50,17 @@ def test_an_older_word_that_is_sent_again_takes_no_newer_one_back() -> None:
 @pytest.mark.parametrize(
     ("lost", "approvals", "why"),
     [
-        ([3], lambda: signed(FIRST), "it takes 2 operators"),
-        ([3], lambda: signed(FIRST) * 2, "it takes 2 operators"),
-        ([3], lambda: signed(FIRST, STRANGER), "not by an operator"),
-        ([3], lambda: signed(FIRST, SECOND, lost=(2,)), "not over these nodes"),
-        ([3], lambda: signed(FIRST, SECOND, version=3), "not over these nodes"),
-        ([3], lambda: signed(FIRST, SECOND, ledger=LedgerId(bytes(32))), "not over these"),
-        ([3], lambda: [b"short", b"x" * 200], "wrong size"),
-        ([1], lambda: signed(FIRST, SECOND, lost=(1,)), "other nodes of this ledger"),
-        ([4], lambda: signed(FIRST, SECOND, lost=(4,)), "other nodes of this ledger"),
-        ([], lambda: signed(FIRST, SECOND, lost=()), "other nodes of this ledger"),
-        ([2, 3], lambda: signed(FIRST, SECOND, lost=(2, 3)), "no majority"),
+        ([3], lambda: signed(FIRST), "2 operators must sign"),
+        ([3], lambda: signed(FIRST) * 2, "2 operators must sign"),
+        ([3], lambda: signed(FIRST, STRANGER), "not from an active operator"),
+        ([3], lambda: signed(FIRST, SECOND, lost=(2,)), "not signed for these nodes"),
+        ([3], lambda: signed(FIRST, SECOND, version=3), "not signed for these nodes"),
+        ([3], lambda: signed(FIRST, SECOND, ledger=LedgerId(bytes(32))), "not signed for these"),
+        ([3], lambda: [b"short", b"x" * 200], "invalid length"),
+        ([1], lambda: signed(FIRST, SECOND, lost=(1,)), "other than this node"),
+        ([4], lambda: signed(FIRST, SECOND, lost=(4,)), "other than this node"),
+        ([], lambda: signed(FIRST, SECOND, lost=()), "other than this node"),
+        ([2, 3], lambda: signed(FIRST, SECOND, lost=(2, 3)), "not form a majority"),
     ],
 )
 def test_less_than_that_names_nobody(

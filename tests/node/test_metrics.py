@@ -7,7 +7,7 @@ from tallystick_node.metrics import BUCKETS_S, NodeMetrics
 
 def test_a_phase_is_scraped_as_a_histogram() -> None:
     metrics, registry = NodeMetrics(), CollectorRegistry()
-    name, text = "tallystick_sync_seconds", "The fsync of one group"
+    name, text = "tallystick_sync_seconds", "Time to fsync one group of log entries"
     theirs = Histogram(name, text, buckets=BUCKETS_S, registry=registry)
     for took_s in (0.0, 0.00005, 0.000051, 0.001, 0.001, 10.0, 11.0):
         theirs.observe(took_s)

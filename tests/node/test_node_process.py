@@ -65,7 +65,7 @@ async def test_a_node_made_anew_under_its_old_id_ends(cluster: Cluster) -> None:
     assert done.returncode == ExitCode.REFUSED, done.stderr
     last = done.stderr.strip().splitlines()[-1]
     assert last.startswith("tallystick node stops: peers: RefusedByPeerError")
-    assert "another incarnation" in last
+    assert "a different incarnation" in last
     await cluster.commit(1)
 
 
@@ -98,7 +98,7 @@ async def test_settings_without_a_node_of_the_ledger_are_refused(cluster: Cluste
     done = await run(node)
     assert done.returncode == ExitCode.REFUSED, done.stderr
     assert "Traceback" not in done.stderr
-    said = f"{node.directory}/node.toml: nodes has no entry for these nodes of the ledger: 3"
+    said = f"{node.directory}/node.toml: `nodes` has no entry for these nodes of the ledger: 3"
     assert said in done.stderr
 
 

@@ -26,8 +26,8 @@ from tallystick_node.config import PeerAddress
 from tallystick_node.limits import (
     MAX_FRAME_BYTES,
     MAX_PEER_DIALS,
-    MAX_UNPROVEN_PEER_CONNECTIONS,
     MAX_SILENT_PEERS,
+    MAX_UNPROVEN_PEER_CONNECTIONS,
     STREAM_OPEN_TIMEOUT_S,
 )
 from tallystick_node.listener import listen
@@ -161,7 +161,7 @@ async def test_a_peer_signs_a_checkpoint_for_another(cluster):
 )
 async def test_what_is_no_address_ends_no_node(address):
     """An invited provider can put any text in the ledger as its address, and all nodes dial it."""
-    with pytest.raises(OSError, match="is no address"):
+    with pytest.raises(OSError, match="invalid address"):
         await peer_links._connect(address)
 
 
@@ -194,7 +194,7 @@ async def test_a_peer_names_nobody_in_the_place_of_another(cluster, monkeypatch)
     left = {each: membership.members[each] for each in (node.raft_id, other.raft_id)}
     gone = {liar.raft_id: membership.members[liar.raft_id]}
     links.change_members(replace(membership, members=left, gone=gone, number=1))
-    with pytest.raises(PeerRefusalError, match="not in the genesis"):
+    with pytest.raises(PeerRefusalError, match="does not belong to a known node"):
         identify(stranger.certificate_pem)
 
 
@@ -486,4 +486,6 @@ async def test_links_end_before_their_keys_are_worn(cluster, monkeypatch):
     with capture_logs() as logs:
         await cluster.start()
         await cluster.until_all_have(await cluster.commit(5, records=1_000))
-    assert "its keys have encrypted enough" in {each.get("why") for each in logs}
+    assert "the connection reached the data limit for its TLS keys" in {
+        each.get("why") for each in logs
+    }

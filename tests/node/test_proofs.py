@@ -198,7 +198,7 @@ async def test_a_log_that_does_not_hold_what_was_signed_is_a_fork(world: World) 
     trees = [checkpoints.check(Note.parse(each), genesis) for each in caught.value.notes]
     assert [tree.checkpoint.size for tree in trees] == [5, 5]
     strange = Note(seen.text, (replace(seen.signatures[0], name="somebody"),))
-    with pytest.raises(errors.InvalidArgument, match="proves nothing"):
+    with pytest.raises(errors.InvalidArgument, match="failed verification"):
         await world.client.signed_checkpoint(since=strange)
 
 
@@ -227,7 +227,7 @@ async def test_questions_without_an_answer(world: World) -> None:
     (first_leaf,) = leaves
     assert first_leaf is not None
     code, why = await world.refusal(pb.GetCheckpointRequest(size=first_leaf + 1))
-    assert (code, "never had" in why) == (invalid, True)
+    assert (code, "not at a block boundary" in why) == (invalid, True)
 
 
 async def test_only_so_many_notes_are_kept(world: World) -> None:
@@ -293,7 +293,7 @@ async def test_a_damaged_leaf_proves_nothing(tmp_path: Path) -> None:
         assert leaf is not None
         await node.proofs.receipt(found, sequence, account)
         node.store._database.tree._rocks.put(b"\0" + leaf.to_bytes(8, "big"), b"\x07" * 32)
-        with pytest.raises(DamagedLogError, match="is not that of its envelope"):
+        with pytest.raises(DamagedLogError, match="does not match its envelope"):
             await node.proofs.receipt(found, sequence, account)
 
 
@@ -309,10 +309,10 @@ async def test_a_node_whose_log_is_not_what_it_signed_ends(
     async with node_at(layout.node_directory(1)) as node:
         size = Checkpoint.parse(note.text).size
         node.store.write_signed_tree(size, b"\x07" * 32)
-        with pytest.raises(SystemError, match="is not the one that was signed"):
+        with pytest.raises(SystemError, match="differs from the one that this node signed"):
             await node.proofs.checkpoint(size)
         node.store.write_signed_tree(size + 10_000, b"\x07" * 32)
-        with pytest.raises(proofs.NotReachedError, match="lacks some"):
+        with pytest.raises(proofs.NotReachedError, match="has not caught up to that size"):
             await node.proofs.checkpoint(size)
 
 

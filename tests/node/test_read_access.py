@@ -94,7 +94,7 @@ async def test_operators_nodes_and_channels_read_no_accounts(world: World) -> No
             with pytest.raises(Refused) as caught:
                 await world.accounts(key, account)
             assert caught.value.code is DENIED
-            assert "an AUDIT key reads all" in caught.value.details
+            assert "or an AUDIT key" in caught.value.details
 
 
 async def test_an_auditor_reads_all_accounts_and_holds(world: World) -> None:
@@ -396,7 +396,7 @@ async def test_a_channel_key_sees_no_envelopes(world: World) -> None:
         world.envelope_at(key, world.payment_sequence),
         world.envelope_by_id(key, alice, world.payment[80:96]),
     ):
-        with pytest.raises(Refused, match="scope CHANNEL reads no envelopes") as caught:
+        with pytest.raises(Refused, match="scope CHANNEL cannot read envelopes") as caught:
             await ask
         assert caught.value.code is DENIED
 
@@ -466,7 +466,7 @@ async def test_a_key_reads_until_its_time_is_over(world: World) -> None:
     now_ns = world.node.authenticator.clock_ns
     world.node.authenticator.clock_ns = lambda: until_ns
     try:
-        with pytest.raises(Refused, match=r"time of the key .* is over") as caught:
+        with pytest.raises(Refused, match=r"the key .* has expired") as caught:
             await world.accounts(key, bob.account)
     finally:
         world.node.authenticator.clock_ns = now_ns
@@ -544,7 +544,7 @@ async def test_reading_the_trail_is_for_those_who_oversee_and_leaves_one_too(wor
     (last,) = await trail(world, world.operator, key=world.auditor.public_key, page_size=1)
     assert (last.method, last.concerned[:16]) == ("ListReads", world.stranger.account)
     for key in world.alice.keys.values():
-        with pytest.raises(Refused, match="OPERATE and AUDIT keys do") as caught:
+        with pytest.raises(Refused, match="use an OPERATE or AUDIT key") as caught:
             await trail(world, key)
         assert caught.value.code is DENIED
     for odd in (pb.ListReadsRequest(about=b"x"), pb.ListReadsRequest(page_size=501)):
@@ -572,7 +572,7 @@ async def test_what_operators_did_is_listed(world: World, *, oldest_first: bool)
         kinds.append(Kind(int.from_bytes(envelope[256:258], "little")))
     assert kinds == [Kind.PRINCIPAL, Kind.PRINCIPAL, Kind.PRINCIPAL, Kind.UNIT, Kind.KEY]
     for key in world.alice.keys.values():
-        with pytest.raises(Refused, match="OPERATE and AUDIT keys do"):
+        with pytest.raises(Refused, match="use an OPERATE or AUDIT key"):
             await world.read("ListOperatorActs", b"", key)
 
 
@@ -580,7 +580,7 @@ async def test_an_auditor_gets_no_answer_that_cannot_be_noted(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(world.node.trail, "_has_room", lambda: False)
-    with pytest.raises(Refused, match="ask another node") as caught:
+    with pytest.raises(Refused, match="try another node") as caught:
         await world.accounts(world.auditor, world.alice.account)
     assert caught.value.code is grpc.StatusCode.UNAVAILABLE
     assert await world.accounts(world.alice.owner.key, world.alice.account) != [b""]

@@ -130,8 +130,8 @@ def _signed(world: World, key: SigningKey, request: bytes, expiry: int) -> bytes
         (_of_other_request, "this method, these request bytes"),
         (_of_other_ledger, "and this ledger"),
         (_expired, "the token expired .* ms ago by this node's clock"),
-        (_far_future, "more than 60 s ahead"),
-        (_for_ever, "more than 60 s ahead"),
+        (_far_future, "maximum lifetime is 60 s"),
+        (_for_ever, "maximum lifetime is 60 s"),
         (_wrong_key, "does not match its key"),
         (_short, "111 bytes, expected 112"),
         (_long, "113 bytes, expected 112"),
@@ -172,7 +172,7 @@ async def test_a_signature_with_a_non_canonical_r_is_refused(world: World) -> No
 
 async def test_no_token_and_two_tokens(world: World) -> None:
     method, request, token = _accounts_call(world, world.alice.owner.key, world.alice.account)
-    with pytest.raises(Refused, match=r"there is no read token.*tallystick-read-bin") as caught:
+    with pytest.raises(Refused, match=r"the call has no read token.*tallystick-read-bin") as caught:
         await world.call(method, request)
     assert caught.value.code is UNAUTHENTICATED
     with pytest.raises(Refused, match="more than one read token") as caught:

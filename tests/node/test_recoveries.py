@@ -186,7 +186,7 @@ async def test_the_same_word_may_be_brought_again_until_the_peer_is_back(node: N
     await node.recoveries.answer(2, word)
     assert await node.pins.accepts(2, NEW)
     node.restart()
-    await refused(node.recoveries.answer(2, word), "once already")
+    await refused(node.recoveries.answer(2, word), "already used this recovery")
 
 
 async def test_an_old_word_is_worth_nothing(node: Node) -> None:
@@ -195,7 +195,7 @@ async def test_an_old_word_is_worth_nothing(node: Node) -> None:
     await node.recoveries.answer(2, old)
     await node.recoveries.answer(2, signed(recovery_of(node, number=2, new=b"b" * 16)))
     for _ in range(2):
-        await refused(node.recoveries.answer(2, old), "a newer one is known")
+        await refused(node.recoveries.answer(2, old), "a newer recovery has already been accepted")
         node.restart()
     assert await node.pins.accepts(2, b"b" * 16)
 
@@ -204,8 +204,8 @@ async def test_a_living_node_keeps_its_place(node: Node) -> None:
     """This is true even if all operators have signed and the caller has the node's keys."""
     node.speaking = {2}
     node.heard = {2: node.now_ns}
-    await refused(node.recoveries.answer(2, signed(recovery_of(node))), "node 2 runs")
-    await refused(node.recoveries.answer(2, b""), "node 2 runs")
+    await refused(node.recoveries.answer(2, signed(recovery_of(node))), "node 2 is still running")
+    await refused(node.recoveries.answer(2, b""), "node 2 is still running")
     node.speaking = set()
     await node.recoveries.answer(2, signed(recovery_of(node)))
 
@@ -214,12 +214,14 @@ async def test_a_node_that_has_just_started_listens_first(node: Node) -> None:
     node.speaking = {2}
     node.restart()
     node.now_ns -= 2 * LISTEN_NS
-    await refused(node.recoveries.answer(2, signed(recovery_of(node))), "node 2 runs")
+    await refused(node.recoveries.answer(2, signed(recovery_of(node))), "node 2 is still running")
 
 
 async def test_nobody_makes_a_node_forget_itself(node: Node) -> None:
     """A peer presents a recovery of this node, or one that changes this node's incarnation."""
-    await refused(node.recoveries.answer(2, signed(recovery_of(node, raft_id=1))), "another node")
+    await refused(
+        node.recoveries.answer(2, signed(recovery_of(node, raft_id=1))), "a different node"
+    )
     about_both = replace(recovery_of(node, raft_id=1), raft_id=2)
     about_both = replace(
         about_both, incarnations={**about_both.incarnations, 2: fingerprint(b"z" * 16)}
@@ -232,28 +234,28 @@ async def test_a_recovery_changes_no_other_node(node: Node) -> None:
     assert await node.pins.accepts(3, INCARNATIONS[3])
     recovery = recovery_of(node)
     other = replace(recovery, incarnations={**recovery.incarnations, 3: fingerprint(b"z" * 16)})
-    await refused(node.recoveries.answer(2, signed(other)), "node 3 is known here with another")
+    await refused(node.recoveries.answer(2, signed(other)), "node 3 is known here with a different")
     same = replace(
         recovery, incarnations={**recovery.incarnations, 2: fingerprint(INCARNATIONS[2])}
     )
     assert await node.pins.accepts(2, INCARNATIONS[2])
-    await refused(node.recoveries.answer(2, signed(same)), "as it was")
+    await refused(node.recoveries.answer(2, signed(same)), "does not give node 2 a new incarnation")
 
 
 @pytest.mark.parametrize(
     ("change", "why"),
     [
-        (lambda each: replace(each, ledger_id=LedgerId(b"x" * 32)), "another ledger"),
-        (lambda each: replace(each, until_ns=TimestampNs(NOW_NS)), "has ended"),
-        (lambda each: replace(each, until_ns=TimestampNs(NOW_NS + 2 * VALID_NS)), "has ended"),
-        (lambda each: replace(each, number=0), "a newer one"),
+        (lambda each: replace(each, ledger_id=LedgerId(b"x" * 32)), "a different ledger"),
+        (lambda each: replace(each, until_ns=TimestampNs(NOW_NS)), "has expired"),
+        (lambda each: replace(each, until_ns=TimestampNs(NOW_NS + 2 * VALID_NS)), "has expired"),
+        (lambda each: replace(each, number=0), "a newer recovery"),
         (
             lambda each: replace(each, incarnations={**each.incarnations, 4: bytes(16)}),
-            "other nodes by now",
+            "the membership has changed",
         ),
         (
             lambda each: replace(each, incarnations={**each.incarnations, 3: LOST}),
-            "no majority",
+            "not form a majority",
         ),
     ],
 )
@@ -266,7 +268,7 @@ async def test_a_word_for_something_else_is_refused(
 
 async def test_it_takes_the_quorum_of_the_operators_in_office(node: Node) -> None:
     """One operator of two is not enough, and outsiders and revoked keys do not count."""
-    recovery, why = recovery_of(node), "signatures of 2 operators"
+    recovery, why = recovery_of(node), "2 active operators must sign"
     for operators in ((FIRST,), (FIRST, STRANGER), (STRANGER,)):
         await refused(node.recoveries.answer(2, signed(recovery, *operators)), why)
     revoked = node.offices.pop(PublicKey(SECOND.public_key))
@@ -274,9 +276,9 @@ async def test_it_takes_the_quorum_of_the_operators_in_office(node: Node) -> Non
     node.offices[SECOND.public_key] = revoked
     forged = signed(recovery)[:-1] + b"\0"
     await refused(node.recoveries.answer(2, forged), why)
-    await refused(node.recoveries.answer(2, b"anything"), "no signed recovery|no recovery")
+    await refused(node.recoveries.answer(2, b"anything"), "invalid (signed|node) recovery")
     node.quorum = 3
-    await refused(node.recoveries.answer(2, signed(recovery)), "signatures of 3 operators")
+    await refused(node.recoveries.answer(2, signed(recovery)), "3 active operators must sign")
     node.quorum = 1  # lowered by a proposal since the genesis
     await node.recoveries.answer(2, signed(recovery, FIRST))
 
@@ -307,13 +309,13 @@ async def test_of_two_words_at_a_time_one_counts(node: Node) -> None:
     first, second = (signed(recovery_of(node, new=new)) for new in (NEW, b"m" * 16))
     taken, refused = await at_first_contact(node, INCARNATIONS[3], (2, first), (2, second))
     assert isinstance(taken, bytes)
-    assert "a newer one" in str(refused)
+    assert "a newer recovery" in str(refused)
     assert await node.pins.accepts(2, NEW)
 
 
 async def test_a_peer_is_met_while_a_word_takes_it_for_somebody_else(node: Node) -> None:
     (answer,) = await at_first_contact(node, NEW, (2, signed(recovery_of(node))))
-    assert "node 3 is known here with another incarnation" in str(answer)
+    assert "node 3 is known here with a different incarnation" in str(answer)
 
 
 async def test_a_node_that_has_forgotten_something_itself_lets_nobody_back(node: Node) -> None:
@@ -329,7 +331,7 @@ async def test_a_stranger_has_no_say(node: Node) -> None:
     others = node.membership.others(1).values()
     lanes = InboundStreams(others, lineage, node.pins)  # type: ignore[arg-type]
     for certificate in (b"", b"no certificate"):
-        with pytest.raises(PeerRefusalError, match="not in the genesis"):
+        with pytest.raises(PeerRefusalError, match="does not belong to a known node"):
             lanes.identify(certificate)
 
 
@@ -344,7 +346,7 @@ async def test_two_of_five_may_be_lost_together(
     word = signed(replace(recovery, incarnations={**recovery.incarnations, 3: LOST}))
     node.speaking = {3}
     node.heard = {3: node.now_ns}
-    await refused(node.recoveries.answer(2, word), "node 3 runs")
+    await refused(node.recoveries.answer(2, word), "node 3 is still running")
     node.speaking = set()
     await node.recoveries.answer(2, word)
     assert not await node.pins.accepts(3, INCARNATIONS[3])
@@ -417,7 +419,7 @@ async def test_a_recovery_names_all_nodes_of_today(node: Node) -> None:
     """A recovery that omits a node, or predates its joining, could bypass that node."""
     before = recovery_of(node)
     node.recoveries.change_members(with_fourth(node))
-    await refused(node.recoveries.answer(2, signed(before)), "other nodes by now")
+    await refused(node.recoveries.answer(2, signed(before)), "the membership has changed")
     now = replace(before, incarnations={**before.incarnations, 4: fingerprint(INCARNATIONS[4])})
     answer = Standing.decode(await node.recoveries.answer(2, signed(now)))
     assert Membership.from_rows(node.genesis, answer.nodes).members.keys() == {1, 2, 3, 4}

@@ -18,7 +18,7 @@ from tests.node.store_tools import (
     new_store,
 )
 
-from tallystick_node.admin.repair import NoAnswerError, repair_entries, repair
+from tallystick_node.admin.repair import NoAnswerError, repair, repair_entries
 from tallystick_node.applying.sealer import Cutter
 from tallystick_node.errors import DamagedLogError, StartRefusedError
 from tallystick_node.peers.grpc_streams import channel_to
@@ -101,7 +101,9 @@ async def test_other_bytes_are_never_taken(damaged: Path) -> None:
     with pytest.raises(DamagedLogError) as caught:
         await repair_entries(store, (1, 2), answers, ignore)
     assert caught.value.index == 3
-    assert "node 1 has other bytes there; node 2: does not answer" in str(caught.value)
+    assert "node 1 has a different entry at that index; node 2: does not answer" in str(
+        caught.value
+    )
     with pytest.raises(DamagedLogError):
         store.payload(3)
     store.close()

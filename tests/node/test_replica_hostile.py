@@ -187,7 +187,7 @@ async def test_a_node_made_anew_under_its_old_id_is_refused(cluster: Cluster) ->
     part, error, code = forgetful.ended[0]
     assert (part, code) == ("peers", ExitCode.REFUSED)
     assert isinstance(error, RefusedByPeerError)
-    assert "forgotten" in str(error)
+    assert "lost its votes" in str(error)
     blocks += await cluster.commit(2)
     await cluster.until_all_have(blocks)
     # It learnt nothing, acknowledged nothing and voted for nobody.
@@ -219,7 +219,7 @@ async def test_two_remaining_nodes_need_no_word_of_the_one_that_forgot(cluster: 
 
 
 async def test_keys_of_another_node_do_not_start(cluster: Cluster) -> None:
-    with pytest.raises(WrongStoreError, match="not those of node 2"):
+    with pytest.raises(WrongStoreError, match="do not match those of node 2"):
         NodeIdentity.load(cluster.directory / "node-1", 2)
 
 

@@ -21,8 +21,8 @@ from tallystick_node.peers.node_recovery import Operators
 from tallystick_node.peers.restore_epochs import (
     REPLACED_FILE,
     RestoreEpoch,
-    check_restoration_signatures,
     check_replaced,
+    check_restoration_signatures,
 )
 from tallystick_node.peers.wire import Refusal
 
@@ -102,7 +102,7 @@ def test_who_decided_once_does_not_decide_today(
     check_restoration_signatures(
         restored, membership, operators, 10
     )  # once started, operators may change
-    with pytest.raises(WrongStoreError, match="operators in office: 1"):
+    with pytest.raises(WrongStoreError, match="active operators: 1 more needed"):
         check_restoration_signatures(restored, membership, operators, 9)
 
 
@@ -153,5 +153,5 @@ def test_a_node_does_not_start_with_a_restoration_that_nobody_decided(
     path.write_text(good.encode())
     assert NodeIdentity.load(layout.node_directory(1), 1).restorations == (good,)
     path.write_text(good.encode().replace("\n5\n", "\n4\n"))
-    with pytest.raises(WrongStoreError, match="restores nothing"):
+    with pytest.raises(WrongStoreError, match="invalid restorations"):
         NodeIdentity.load(layout.node_directory(1), 1)

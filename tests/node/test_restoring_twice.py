@@ -55,7 +55,7 @@ async def test_nodes_that_start_again_have_not_ended(
         with pytest.raises(StartRefusedError):
             final_backup.sign_for_all(text, backup, {1: home}, ends)
         await history_tools.pay(client, market, 1)
-    with pytest.raises(BackupError, match="has run meanwhile"):
+    with pytest.raises(BackupError, match="has run since its log was backed up"):
         final_backup.sign_for_all(text, backup, {1: home}, ends)
     assert not (home / REPLACED_FILE).exists()
 
@@ -83,7 +83,7 @@ async def test_nodes_that_the_back_up_does_not_know_yet_may_have_more(
         to.contents = replace(to.contents, members=("4 joins",))
 
     monkeypatch.setattr(final_backup, "add_log_of", add_log)
-    with pytest.raises(BackupError, match="joined or left"):
+    with pytest.raises(BackupError, match="the membership has changed"):
         final_backup.add_all(backup, {1: home}, threads=1)
 
 
@@ -125,7 +125,7 @@ async def test_a_decision_is_for_one_time(
             restore(Options(), directory, [new])
     later_ns = time.time_ns() + VALID_NS
     monkeypatch.setattr(time, "time_ns", lambda: later_ns)
-    with pytest.raises(InvalidArgument, match="three days ago"):
+    with pytest.raises(InvalidArgument, match="three days old"):
         restore(Options(), directory, [new])
     assert not (new / INCARNATION_FILE).exists()
     decide([new])

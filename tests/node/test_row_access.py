@@ -187,9 +187,9 @@ def test_there_are_no_other_lists() -> None:
     for table in Table:
         for of in Table:
             if (table, of) not in LISTS:
-                with pytest.raises(ValueError, match="no such list"):
+                with pytest.raises(ValueError, match="unsupported list"):
                     kernel.page(table, of, bytes(16), b"", 1)
-    with pytest.raises(ValueError, match="no key of it"):
+    with pytest.raises(ValueError, match="invalid `after` key"):
         kernel.page(Table.CLAIM, Table.PRINCIPAL, bytes(16), b"short", 1)
 
 

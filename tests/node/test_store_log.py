@@ -115,7 +115,7 @@ def test_a_wiped_database_is_not_made_anew(tmp_path: Path) -> None:
     new_store(tmp_path).close()
     for path in (tmp_path / "rocks").iterdir():
         path.unlink()
-    with pytest.raises(NotInitialisedError, match="emptied"):
+    with pytest.raises(NotInitialisedError, match="wiped"):
         Store.open(tmp_path, OWNER)
 
 
@@ -343,7 +343,7 @@ def test_a_write_that_breaks_the_log_ends_the_process(tmp_path: Path, wrong: str
     """
     done = _run(tmp_path, code)
     assert done.returncode == ExitCode.FATAL
-    assert "does not follow the log" in done.stderr
+    assert "does not continue the log" in done.stderr
 
 
 # -- tools -----------------------------------------------------------------------------------------

@@ -48,7 +48,7 @@ class SimLinks:
         vitals: Callable[[], HealthProbe],
         sign_checkpoint: object,
     ) -> None:
-        """Creates the connections. The arguments after `switch` are those of `Connections`.
+        """Creates the connections. The arguments after `switch` match `Connections`.
 
         `config` is unused, and so is `sign_checkpoint`, because simulated peers request no
         checkpoints.
@@ -93,7 +93,7 @@ class SimLinks:
         if self._knows(sender):
             self._inlet.take(sender._raft_id, frame)
         else:
-            why = f"node {sender._raft_id} is known here with another incarnation"
+            why = f"node {sender._raft_id} is known here with a different incarnation"
             self._carry(sender, b"", lambda: sender._events.refused(self._raft_id, why))
 
     async def ask_vitals(self, peer: int) -> bytes | None:

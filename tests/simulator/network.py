@@ -67,7 +67,7 @@ class Network:
                 self.cut(place, other)
                 self.cut(other, place)
 
-    def mend(self) -> None:
+    def repair(self) -> None:
         """Removes all partitions."""
         self.cuts.clear()
         self.later_s.clear()

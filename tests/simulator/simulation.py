@@ -175,7 +175,7 @@ class Simulation:
     def repair(self, but: SimNode | None = None) -> None:
         """Repairs all faults, except on one given node."""
         self.trace.say("", "everything is repaired")
-        self.network.mend()
+        self.network.repair()
         self.network.weather = type(self.network.weather)()
         for node in self.nodes.values():
             node.machine.ahead_s = node.machine.apply_s = 0.0

@@ -14,7 +14,7 @@ from tests.simulator.network import CLIENT, Weather
 from tests.simulator.node import SimNode
 from tests.simulator.simulation import Simulation
 
-COMMON: Final = {"crash": 2, "kill": 1, "start": 6, "pause": 1, "resume": 3, "mend": 3}
+COMMON: Final = {"crash": 2, "kill": 1, "start": 6, "pause": 1, "resume": 3, "repair": 3}
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,7 +42,7 @@ PROFILES: Final = (
     Profile("everything", COMMON | {"cut": 2, "isolate": 2, "slow": 1, "hand_over": 1, "clock": 1}),
     Profile(
         "elections",
-        {"start": 4, "crash_leader": 2, "isolate_leader": 2, "hand_over": 3, "mend": 3},
+        {"start": 4, "crash_leader": 2, "isolate_leader": 2, "hand_over": 3, "repair": 3},
         rest_s=(0.02, 0.2, 1.0, 1.5),
         weather=Weather(0.01, lost=0.02),
     ),
@@ -54,7 +54,7 @@ PROFILES: Final = (
     ),
     Profile(
         "a bad network",
-        {"cut": 4, "isolate": 2, "mend": 4, "crash": 1, "start": 1},
+        {"cut": 4, "isolate": 2, "repair": 4, "crash": 1, "start": 1},
         weather=Weather(0.03, lost=0.1, doubled=0.05),
     ),
     Profile("full disks", COMMON | {"fill": 4, "empty": 3}, rest_s=(0.3, 2.0)),
@@ -139,8 +139,8 @@ class Trouble:
         for node in self._simulation.nodes.values():
             node.resume()
 
-    async def mend(self, _: SimNode) -> None:
-        self._simulation.network.mend()
+    async def repair(self, _: SimNode) -> None:
+        self._simulation.network.repair()
 
     async def cut(self, node: SimNode) -> None:
         """Blocks the node's messages to one random peer, or to all clients."""

@@ -23,7 +23,7 @@ def peers_are_told_before_the_sync(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Consensus, "_write", write_and_tell)
 
 
-@planted(says="the log has a gap", seeds=6)
+@planted(says="gap in the log", seeds=6)
 def committed_entries_are_skipped(patch: pytest.MonkeyPatch) -> None:
     commit = Consensus._commit
 

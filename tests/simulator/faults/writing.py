@@ -81,7 +81,7 @@ def a_repeat_gets_the_first_answer_of_its_block(patch: pytest.MonkeyPatch) -> No
     )
 
 
-@planted(says="was never made, and it is under way", scene=answers.a_payment_expires_under_way)
+@planted(says="was never made, and it is in flight", scene=answers.a_payment_expires_under_way)
 def the_sdk_takes_not_yet_for_never(patch: pytest.MonkeyPatch) -> None:
     async def log_time(*_: Any) -> int:
         return 2**64

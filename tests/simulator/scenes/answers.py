@@ -76,7 +76,7 @@ async def a_payer_asks_a_day_later(simulation: Simulation) -> None:
     for node in simulation.nodes.values():
         node.kill()
     await simulation.sleep(86_400.0)
-    simulation.network.mend()
+    simulation.network.repair()
     for node in simulation.nodes.values():
         node.start()
     await simulation.customers.pay()
@@ -94,9 +94,9 @@ async def a_payment_expires_under_way(simulation: Simulation) -> None:
     (sent,) = simulation.customers.payments
     answer = await leader.running.pipeline.submit(sent.stored.envelope)
     if OUTCOME.unpack_from(answer.outcomes)[0] == Code.TOO_LATE:
-        simulation.checks.fail(f"TOO_LATE was said of {sent}, which is under way")
+        simulation.checks.fail(f"TOO_LATE was said of {sent}, which is in flight")
     found = await simulation.customers.client_of(sent.payer).resolve(sent.stored)
     if found.presence is Presence.NEVER:
-        simulation.checks.fail(f"the SDK says that {sent} was never made, and it is under way")
-    simulation.network.mend()
+        simulation.checks.fail(f"the SDK says that {sent} was never made, and it is in flight")
+    simulation.network.repair()
     await payment

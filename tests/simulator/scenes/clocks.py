@@ -21,7 +21,7 @@ async def a_leader_ahead_meets_the_third(simulation: Simulation) -> None:
     await simulation.sleep(1.5)
     payment = simulation.start(simulation.customers.pay_within(5.0))
     await simulation.sleep(0.1)
-    simulation.network.mend()
+    simulation.network.repair()
     await payment
 
 

@@ -48,7 +48,7 @@ async def a_voter_is_put_back(simulation: Simulation) -> None:
     (voter,) = back_ups.keys() - {leader}
     voter.kill()
     voter.put_back(*back_ups[voter])
-    simulation.network.mend()
+    simulation.network.repair()
     simulation.network.isolate(leader.raft_id, everybody)
     former.resume()
     voter.start()
@@ -103,7 +103,7 @@ async def power_fails_behind_a_checkpoint(simulation: Simulation) -> None:
     leader.crash(loses_all=True)
     leader.start()
     await simulation.sleep(0.1)
-    if "an index is built anew" in str(simulation.trace):
+    if "an index is built" in str(simulation.trace):
         simulation.checks.fail(f"rows are missing that the checkpoint of {leader} builds on")
 
 

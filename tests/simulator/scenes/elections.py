@@ -87,7 +87,7 @@ async def a_former_leader_has_more(simulation: Simulation) -> None:
     for _ in range(3):
         former.do(lambda: order(former, payment_of(simulation)))
     await simulation.until(lambda: simulation.leading() is not former, "another leader")
-    simulation.network.mend()
+    simulation.network.repair()
     await simulation.until(former.has_caught_up, f"{former} has the others' log")
     former.kill()
     former.start()
@@ -100,7 +100,7 @@ async def a_former_leader_leads_again(simulation: Simulation) -> None:
     simulation.network.isolate(former.raft_id, list(simulation.nodes))
     await simulation.customers.pay(deadline_s=1.0)
     await simulation.until(lambda: simulation.leading() is not former, "another leader")
-    simulation.network.mend()
+    simulation.network.repair()
     await simulation.sleep(0.5)
     while (leader := await simulation.leader()) is not former:
         leader.do(leader.hand_over)

@@ -49,7 +49,7 @@ async def _pay_on_both_sides(simulation: Simulation) -> None:
     """Lets each side elect and commit what it can."""
     payment = simulation.start(simulation.customers.pay())
     await simulation.sleep(8.0)
-    simulation.network.mend()
+    simulation.network.repair()
     await payment
 
 
@@ -148,7 +148,7 @@ async def a_node_was_away_when_another_joined(simulation: Simulation) -> None:
     await simulation.sleep(0.5)
     simulation[1].kill()
     simulation[4].kill()
-    simulation.network.mend()
+    simulation.network.repair()
     for raft_id in (2, 3, 4):
         simulation[raft_id].start()
     await simulation.until(simulation.leading, "a leader of three nodes", within_s=10.0)
@@ -222,7 +222,7 @@ async def a_learner_lacks_much(simulation: Simulation) -> None:
     leader = await simulation.leader()
     if leader.running.replica.fitness.keeps_up(4):
         simulation.checks.fail("node 4 may vote, and has no log")
-    simulation.network.mend()
+    simulation.network.repair()
     await simulation.until(lambda: leader.running.replica.fitness.keeps_up(4), "node 4 keeps up")
     await change(simulation, NodeRole.VOTER, 4)
 

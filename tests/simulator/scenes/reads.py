@@ -80,6 +80,6 @@ async def a_second_reader_comes(simulation: Simulation) -> None:
         to == follower.raft_id and stops(sender, to, frame)
     )
     await simulation.sleep(0.3)
-    simulation.network.mend()
+    simulation.network.repair()
     await first
     await second

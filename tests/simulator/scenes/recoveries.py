@@ -51,7 +51,7 @@ async def two_of_three_are_emptied(simulation: Simulation) -> None:
     find = lose_disk(first)
     lose_disk(second)
     for node in (first, second):
-        if not await is_refused(sign(node), "every other node has to"):
+        if not await is_refused(sign(node), "requires a response from every other node"):
             simulation.checks.fail(f"{node} may come back without a majority")
     find()
     await come_back(second)
@@ -59,7 +59,7 @@ async def two_of_three_are_emptied(simulation: Simulation) -> None:
 
 async def a_lost_disk_is_found_again(simulation: Simulation) -> None:
     """A lost disk reappears after its node was recovered. It is stale, so peers reject it."""
-    simulation.may_complain.append("known here with another incarnation")
+    simulation.may_complain.append("known here with a different incarnation")
     lost = (await simulation.followers())[0]
     find_old = lose_disk(lost)
     await come_back(lost)
@@ -79,7 +79,7 @@ async def a_lost_disk_is_found_again(simulation: Simulation) -> None:
 async def a_disk_is_lost_in_trouble(simulation: Simulation) -> None:
     """Crashes, wrong clocks and a bad network occur before and while the node catches up."""
     # A leader learns late that a node is empty, and no node starts without a directory.
-    simulation.may_complain += ["in a log of", "SYNCED is missing"]
+    simulation.may_complain += ["is past the last log index", "SYNCED is missing"]
     everything, elections, _, bad_network, *_ = PROFILES
     lost = simulation.chance.choice(list(simulation.nodes.values()))
     await Trouble(everything, 2.0)(simulation)

@@ -31,7 +31,7 @@ async def a_ledger_goes_on_from_all_its_logs(simulation: Simulation) -> None:
     await simulation.customers.pay()
     for node in simulation.nodes.values():
         node.crash()
-    simulation.network.mend()
+    simulation.network.repair()
     _make_all(simulation, await _all_logs(simulation))
 
 
@@ -40,7 +40,7 @@ async def a_decision_is_used_again(simulation: Simulation) -> None:
 
     The third node, which is unreachable, has what they have acknowledged since.
     """
-    simulation.may_complain.append("known here with another incarnation")
+    simulation.may_complain.append("known here with a different incarnation")
     await simulation.customers.pay()
     for node in simulation.nodes.values():
         node.kill()

@@ -25,7 +25,7 @@ async def old_log_is_sealed(simulation: Simulation) -> None:
                 leader.crash()
                 leader.start()
         away.start()
-        await simulation.until(away.has_caught_up, "the node that was away has all")
+        await simulation.until(away.has_caught_up, "the lagging node has caught up")
         for _ in range(12):  # sealing starts once enough entries have arrived
             if not _all_have_sealed(simulation):
                 await simulation.customers.pay()
