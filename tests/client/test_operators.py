@@ -244,7 +244,9 @@ def test_what_waits_is_listed_and_signed(run: Run, cluster: FakeCluster, tmp_pat
     gone = run("proposal", "sign", number, "-k", "third")
     assert (gone.exit_code, f"No pending proposal {number}" in gone.err) == (2, True)
     assert run("order", "list", "--json").json == run("proposal", "list", "--json").json
-    assert run("proposal", "list", "-k", "auditor").out == "0 orders for more operators to sign.\n"
+    assert (
+        run("proposal", "list", "-k", "auditor").out == "0 proposals waiting for more signatures.\n"
+    )
 
 
 @pytest.mark.parametrize("cluster", [2], indirect=True)

@@ -51,18 +51,20 @@ NONSTANDARD_PHRASES: Final = {
     r"abroad": "on another ledger",
     r"make it\.": "nothing",
 }
-# These define the list, or must say what an earlier release said.
+# These define the list, or hold text that must stay as it was released.
 _MAY_USE_ANY_PHRASE: Final = (
     "CONTRIBUTING.md",
     "*/_aliases.txt",
     "tests/test_tidy.py",
     "tests/tidy/*",
     "tests/released/*",
+    "tests/vectors/*",
 )
 _PHRASE: Final = re.compile(
-    rf"(?:(?<![\w`./-])|(?=\}}))(?:{'|'.join(f'({each})' for each in NONSTANDARD_PHRASES)})(?![\w`])",
+    rf"(?:(?<![\w`*./-])|(?=\}}))(?:{'|'.join(f'({each})' for each in NONSTANDARD_PHRASES)})(?![\w`])",
     re.IGNORECASE | re.MULTILINE,
 )
+_MARKDOWN_CODE: Final = re.compile(r"^```.*?^```|`[^`\n]*`", re.MULTILINE | re.DOTALL)
 # Operators search their logs for released events, so those keep their wording.
 _LOG_EVENT: Final = re.compile(r'log\.\w+\(\s*(?:"[^"]*"\s*)+')
 
@@ -117,6 +119,8 @@ def standard_terms(source: Source) -> Iterator[Finding]:
         return
     replacements = list(NONSTANDARD_PHRASES.values())
     text = _LOG_EVENT.sub(lambda event: "\n" * event[0].count("\n"), source.text)
+    if source.path.endswith(".md"):
+        text = _MARKDOWN_CODE.sub(lambda code: "\n" * code[0].count("\n"), text)
     for found in _PHRASE.finditer(text):
         number = text.count("\n", 0, found.start()) + 1
         better = replacements[found.lastindex - 1]

@@ -146,7 +146,7 @@ _NOTHING: Final = bytes(ID_BYTES)
 class Origin:
     """The details of a hold or channel that later postings need.
 
-    `side` is this account's. `model` is that of a priced hold, or empty if unknown.
+    `side` is this account's. `model` comes from a priced hold, or empty if unknown.
     """
 
     side: Side

@@ -168,7 +168,7 @@ class Quotes:
     async def load(self, routes: Mapping[str, Route], names: list[tuple[NameKind, str]]) -> None:
         """Replaces all prices with those of `routes`. After an error, the old prices still apply.
 
-        `names` are those of the models and meters in the prices.
+        `names` lists the models and meters in the prices.
 
         Raises:
             InvalidArgument: A price is not an amount of the unit.

@@ -239,8 +239,8 @@ def repair_log(directory: _Directory, as_json: _Json = False) -> None:
     put_back = [{"index": index, "from": peer} for index, peer in repaired.put_back.items()]
     Report(
         {"raft_id": repaired.raft_id, "entries": repaired.entries, "put_back": put_back},
-        f"Entries in the log of node {repaired.raft_id}: {repaired.entries:,}, all whole; "
-        f"put back: {len(put_back):,}.",
+        f"Entries in the log of node {repaired.raft_id}: {repaired.entries:,}, all intact; "
+        f"repaired: {len(put_back):,}.",
         [(f"entry {each['index']}", f"from node {each['from']}") for each in put_back[:_SHOWN]],
     ).print(as_json=as_json)
 

@@ -134,7 +134,7 @@ def build(
 ) -> bytes:
     """Encodes a block from one or more signed envelopes, at most 1 MiB in total.
 
-    `timestamp_ns` and `first_sequence` are those of the first record.
+    `timestamp_ns` and `first_sequence` belong to the first record.
 
     Raises:
         MalformedError: An envelope is malformed.

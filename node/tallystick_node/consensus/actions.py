@@ -145,7 +145,7 @@ class AlarmKind(StrEnum):
 class Alarm:
     """Action: report a condition that needs an operator's attention.
 
-    `peer` and `term` are those of the node concerned. Any `evidence` is saved to a file.
+    `peer` and `term` identify the node concerned. Any `evidence` is saved to a file.
     """
 
     kind: AlarmKind

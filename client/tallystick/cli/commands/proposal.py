@@ -70,8 +70,8 @@ def list_orders(options: Options) -> None:
                 for order, row in zip(waiting, rows, strict=True)
             ]
         },
-        f"{counted(len(rows), 'order')} for more operators to sign.",
-        table=Table(("order>", "what", "signed by", "missing>", "until", "fingerprint"), rows),
+        f"{counted(len(rows), 'proposal')} waiting for more signatures.",
+        table=Table(("proposal>", "what", "signed by", "missing>", "until", "fingerprint"), rows),
     )
 
 
