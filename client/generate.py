@@ -1,4 +1,5 @@
-"""Generates the SDK's type stub and its blocking method groups.
+"""Generates the SDK's type stub and the blocking versions of method groups such as
+`client.accounts`.
 
     python client/generate.py
 

@@ -62,7 +62,7 @@ class Load:
         self._started_s = self._cpu_s = 0.0
 
     def start(self, singles: int, bulks: int) -> None:
-        """Pre-signs the given numbers of single and bulk envelopes and starts the clocks."""
+        """Pre-signs the given numbers of single and bulk envelopes, and starts timing the run."""
         self.singles.fill(singles, _yield_to_gevent)
         self.bulks.fill(bulks, _yield_to_gevent)
         self._started_s, self._cpu_s = time.perf_counter(), time.process_time()

@@ -91,12 +91,14 @@ class AsyncClient(AsyncOldNames):
     _replaced: ClassVar[list[tuple[str, str, str]]] = []
 
     def __init_subclass__(cls, **more: object) -> None:
-        """Records which legacy method aliases the subclass overrides."""
+        """Records which legacy aliases, such as `transfer`, the subclass overrides."""
         super().__init_subclass__(**more)
         cls._replaced = replaced_methods(cls)
 
     def _share(self, connection: Connection) -> Self:
-        """Binds the client to a connection and applies any subclass overrides."""
+        """Binds the client to a connection, and applies a subclass's overrides of legacy method
+        aliases.
+        """
         super()._share(connection)
         if type(self).draft is not ClientCore.draft:
             vars(connection)["draft"] = self.draft

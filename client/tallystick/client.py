@@ -78,11 +78,13 @@ class BlockingStream(Blocking[SubmitStream]):
         error: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
-        """Waits for all responses, unless the block raised, and closes the stream."""
+        """Waits for all responses, unless the `with` body raised, and closes the stream."""
         run(self._twin.__aexit__(kind, error, traceback))
 
     def send(self, message: bytes) -> "Future[MessageOutcome]":
-        """Sends a message once the window has room, and returns a future for its outcome."""
+        """Sends a message once the limit on in-flight messages allows, and returns a future for its
+        outcome.
+        """
         answer = run(_sent(self._twin, message))
         return start(awaited(answer.future))
 

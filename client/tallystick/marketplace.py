@@ -396,7 +396,9 @@ class SetUp:
                 self.made += [f"name {text}" for _, text in missing]
 
     def _once(self, step: str, signer: Signer, fill: Callable[[Draft], bytes]) -> bytes:
-        """Runs a step at most once, and returns the ID of the object that it created."""
+        """Runs a setup step at most once, and returns the ID of the object that the step
+        created.
+        """
         noted = self.journal.steps.get(step)
         if noted is not None:
             made, sealed = bytes.fromhex(noted["made"]), bytes.fromhex(noted["envelope"])
@@ -413,7 +415,7 @@ class SetUp:
         return made
 
     def _is_taken(self, sealed: bytes, signer: Signer) -> bool:
-        """Resubmits a journaled envelope and returns whether it took effect."""
+        """Resubmits an envelope saved in the setup journal, and returns whether it took effect."""
         try:
             self.client.submit(sealed, signer=signer).require_ok()
         except OutcomeUnknown:

@@ -1,4 +1,4 @@
-"""Legacy aliases for methods that now belong to groups.
+"""Legacy aliases for client methods that moved to method groups such as `client.payments`.
 
 For example, `client.transfer(…)` calls `client.payments.transfer(…)`. The aliases remain supported,
 but no new ones are added, and the docs and the CLI do not use them.

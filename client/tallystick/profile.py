@@ -220,7 +220,7 @@ def load_profile(path: Path | str | None = None) -> Profile:
 
 
 def load_signer(path: Path, genesis: Genesis | None) -> Signer:
-    """Loads a signer from a key file, finding an operator's principal in `genesis`.
+    """Loads a signer from a key file. For an operator's key, looks up the principal in `genesis`.
 
     Raises:
         ConfigurationError: The key file is invalid, or the key's principal is unknown.
@@ -251,7 +251,8 @@ def write_profile(
 
 
 def find_key(key: Path | str, profile: Path | str | None = None) -> Path:
-    """Resolves a key path, or a key name to `keys/NAME.key` next to the profile.
+    """Returns the path of a key given by path or by name. A name means `keys/NAME.key` next to the
+    profile.
 
     A key file with that name in the working directory takes precedence. A directory or an unrelated
     file does not.

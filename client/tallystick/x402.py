@@ -77,7 +77,7 @@ def _written(content: Mapping[str, object]) -> str:
 
 
 class Requirements(Protocol):
-    """The fields of an x402 `PaymentRequirements` object that this scheme reads."""
+    """The fields of an x402 `PaymentRequirements` object that Tallystick's payment scheme reads."""
 
     @property
     def network(self) -> str: ...
@@ -250,7 +250,9 @@ class X402Scheme:
 
     @property
     def api_key(self) -> str:
-        """The API key to send, which identifies the payer so a gateway can issue a quote."""
+        """The API key to send to a gateway. It identifies the payer, so that the gateway can issue
+        a quote.
+        """
         return f"x402-{(self._signer or self._client.signer).principal.hex()}"
 
     def find_default_asset(self, asset: str, network: str) -> dict[str, Any] | None:
@@ -259,7 +261,8 @@ class X402Scheme:
         return dict(self._asset) if is_own else None
 
     def create_payment_payload(self, requirements: Requirements) -> dict[str, Any]:
-        """Signs a hold that meets a server's requirements. Nothing is sent.
+        """Signs an envelope with a hold that meets a server's x402 payment requirements. Nothing is
+        sent.
 
         Raises:
             InvalidArgument: The offer is malformed, or is for another ledger or unit.

@@ -31,7 +31,9 @@ from tallystick_bridge.routes import Route
 
 @dataclass(frozen=True, slots=True)
 class Done:
-    """A confirmed transfer for a hold: either the payment or a cancellation mark."""
+    """A confirmed transfer on the payee's ledger for one hold: either the payment, or a
+    cancellation that blocks the payment.
+    """
 
     sequence: int
     account: AccountId
@@ -46,14 +48,16 @@ class Done:
 
 @dataclass(slots=True)
 class Found:
-    """The confirmed transfers of holds, and the code of each one's latest rejected payment."""
+    """The confirmed transfers on the payee's ledger, and the result code of the latest rejected
+    payment, for each hold.
+    """
 
     done: dict[HoldId, Done] = field(default_factory=dict)
     refused: dict[HoldId, Code] = field(default_factory=dict)
 
 
 def hold_of(route: Route, record: object) -> HoldId | None:
-    """Returns the hold that one of the route's transfers is for, or None."""
+    """Returns the ID of the hold that a transfer on this route pays or cancels, or None."""
     if not isinstance(record, Transfer) or not record.unique:
         return None
     is_own = record.debit_account == route.target.account
@@ -61,7 +65,9 @@ def hold_of(route: Route, record: object) -> HoldId | None:
 
 
 def payment(route: Route, hold: HoldId, destination: Destination) -> Transfer:
-    """Builds the transfer that pays a hold's destination, with the hold as its key."""
+    """Builds the transfer that pays a hold's destination, with the hold's ID as the idempotency
+    key.
+    """
     source = route.target.account
     return Transfer(
         source, destination.account, destination.amount, reference_of(hold), unique=True
@@ -69,12 +75,16 @@ def payment(route: Route, hold: HoldId, destination: Destination) -> Transfer:
 
 
 def mark(route: Route, hold: HoldId) -> Transfer:
-    """Builds a transfer that consumes a hold's idempotency key, to block its payment."""
+    """Builds a cancellation: a minimal transfer that uses up a hold's idempotency key, so that the
+    payee can never be paid for the hold.
+    """
     return Transfer(route.target.account, route.spare, 1, reference_of(hold), unique=True)
 
 
 async def confirm(route: Route, sequences: Mapping[HoldId, int]) -> dict[HoldId, Done]:
-    """Returns the transfers at these sequence numbers that two nodes confirm, by hold."""
+    """Returns the transfers at the given sequence numbers, keyed by hold, if two nodes confirm
+    them.
+    """
     records = await route.target.ledger.client.confirmed.records(list(sequences.values()))
     return {
         hold: Done(

@@ -68,7 +68,8 @@ class Ledger:
     async def send(
         self, records: Sequence[Record], *, decided_ns: int, signer: Signer | None = None
     ) -> Receipt:
-        """Submits records in an envelope whose lifetime is counted from `decided_ns`.
+        """Submits records in an envelope whose lifetime starts at `decided_ns`, when the caller
+        began deciding to send them.
 
         Args:
             records: One or more records, which succeed or fail independently.
@@ -85,7 +86,9 @@ class Ledger:
         return await self.client.submit(draft.seal(), deadline_s=limits.LEDGER_DEADLINE_S)
 
     async def next_sequence(self, account: AccountId) -> int:
-        """Returns the sequence number from which a watch sees all new records."""
+        """Returns the sequence number at which a history subscription must start to see all new
+        records.
+        """
         return (await self.client.history.page(account, page_size=1)).next_sequence
 
     async def follow(
@@ -101,7 +104,9 @@ class Ledger:
                         yield entry
 
     def time_of(self, at_ns: int, other: "Ledger") -> int:
-        """Returns a time on this ledger that is certainly before `at_ns` on `other`."""
+        """Returns a time on this ledger's clock that is certain to come before `at_ns` on the clock
+        of the ledger `other`.
+        """
         behind_ns = min(0, self.client.now_ns() - other.client.now_ns())
         return max(0, at_ns + behind_ns - limits.CLOCKS_DIFFER_S * limits.NS_PER_S)
 

@@ -1,4 +1,5 @@
-"""Processes one route's holds, so that each is paid or returned exactly once.
+"""Processes one route's holds, so that each is either paid to the payee or returned to the payer,
+exactly once.
 
 The worker runs in rounds, each on the oldest holds that are due:
 
@@ -103,7 +104,9 @@ class _Payment:
 
 
 class PaymentWorker:
-    """Pays or returns the holds of one route, in batched rounds."""
+    """Processes one route's holds in batches, either paying the payee or returning the funds to the
+    payer.
+    """
 
     def __init__(self, route: Route, metrics: RouteMetrics) -> None:
         self._route, self._metrics = route, metrics
@@ -178,7 +181,9 @@ class PaymentWorker:
         await self._end([each for each in taken if each.hold in self._payments])
 
     async def _confirm(self, taken: list[_Payment]) -> bool:
-        """Confirms the holds and drops closed ones. Returns True if captures would fail."""
+        """Confirms the payments' holds with two nodes and drops those that are closed. Returns True
+        if capturing the holds would fail.
+        """
         source = self._route.source
         rows, account, _ = await asyncio.gather(
             self._here.client.confirmed.rows(HoldRow, [each.hold for each in taken]),
@@ -205,7 +210,9 @@ class PaymentWorker:
                 each.destination = each.destination if named is None else named.destination
 
     async def _decide(self, payments: list[_Payment], decided_ns: int) -> None:
-        """Pays or marks each payment on the payee's ledger, unless already done."""
+        """Pays or cancels each payment on the payee's ledger, unless it is already paid or
+        cancelled.
+        """
         position = await self._route.position(2 * limits.POSITION_EVERY_S)
         until_ns = decided_ns - limits.REMEMBERED_S * limits.NS_PER_S
         for is_read in (True, False):  # separately, or a new hold would restart an old one's search
@@ -231,7 +238,9 @@ class PaymentWorker:
             self._wait(each, f"{self._route.target} cannot send the mark: {code.name}")
 
     def _within_risk(self, payments: list[_Payment]) -> list[_Payment]:
-        """Returns the payments that fit within `max_in_flight`, and counts them as at risk."""
+        """Returns the payments that fit within `max_in_flight`, the limit on amounts paid but not
+        yet captured, and counts them against it.
+        """
         fitting: list[_Payment] = []
         for each in payments:
             amount = 0 if each.at_risk or each.destination is None else each.destination.amount
@@ -243,7 +252,8 @@ class PaymentWorker:
         return fitting
 
     async def _within_mark_budget(self, payments: list[_Payment]) -> list[_Payment]:
-        """Returns the payments that may be marked within the rate limit on marks.
+        """Returns the payments that can be cancelled without exceeding the rate limit on
+        cancellations.
 
         The others are left to expire, unless they were already paid.
         """
@@ -261,7 +271,9 @@ class PaymentWorker:
     async def _transfer(
         self, payments: list[_Payment], decided_ns: int
     ) -> list[tuple[_Payment, Code]]:
-        """Submits payments or marks, and returns the rejected ones with their codes."""
+        """Submits payment or cancellation transfers, and returns the rejected ones with their
+        result codes.
+        """
         if not payments:
             return []
         route = self._route
@@ -291,7 +303,9 @@ class PaymentWorker:
         return refused
 
     async def _look_up(self, payments: list[_Payment], until_ns: int = 0) -> None:
-        """Searches the payee ledger's history for earlier transfers of these payments."""
+        """Searches the history of the payee's ledger for earlier transfers for the given
+        payments.
+        """
         made_ns = min((each.row.created_at_ns for each in payments if each.row), default=0)
         since_ns = min((each.read_until_ns for each in payments if until_ns), default=0)
         wanted = {each.hold for each in payments}
@@ -305,7 +319,9 @@ class PaymentWorker:
                 each.reason = PAYEE_RETURN_REASONS.get(found.refused[each.hold], each.reason)
 
     async def _end(self, payments: list[_Payment]) -> None:
-        """Captures the holds that were paid, and releases those that were marked."""
+        """Captures the holds of delivered payments, and releases the holds of cancelled
+        payments.
+        """
         ending = [(each, end) for each in payments if (end := self._end_of(each)) is not None]
         if not ending:
             return
@@ -322,7 +338,9 @@ class PaymentWorker:
                 self._metrics.ended((each.reason or ReturnReason.NONE).name if is_back else "PAID")
 
     def _end_of(self, payment: _Payment) -> Record | None:
-        """Returns the record that closes a payment's hold, or None if it is not ready."""
+        """Returns the record that closes a payment's hold, or None if the hold cannot be closed
+        yet.
+        """
         done, row = payment.done, payment.row
         if payment.reason is ReturnReason.NO_ROUTE or (done is not None and done.is_mark):
             return Release(payment.hold, reason=payment.reason or ReturnReason.NONE)

@@ -61,11 +61,11 @@ class _Queue:
 
 
 class NotYet(Exception):  # noqa: N818 - a public name
-    """The refund cannot be forwarded yet, because its hold is still open."""
+    """A refund cannot be forwarded yet, because the original payment's hold is still open."""
 
 
 class Refunds:
-    """Forwards one route's refunds from the payee's ledger to the payer's."""
+    """Forwards one route's refunds from the payee's ledger to the payer's ledger."""
 
     def __init__(self, route: Route) -> None:
         self._route = route
@@ -180,7 +180,9 @@ class Refunds:
         return code in (Code.OK, Code.REFERENCE_USED)
 
     def _note(self, entry: HistoryRecord) -> Returned | None:
-        """Records a refund that the relayer received, or returns None for other entries."""
+        """Returns the refund to the relayer that a history entry contains, and remembers it.
+        Returns None for other entries.
+        """
         record, account = record_of(entry), self._route.target.account
         is_received = any(each.credit_account == account for each in entry.effects)
         if not isinstance(record, Refund) or not is_received:
@@ -223,7 +225,9 @@ class Refunds:
 
 
 async def _recent(ledger: Ledger, account: AccountId) -> list[HistoryRecord]:
-    """Returns an account's refunds within the correction window, oldest first."""
+    """Returns an account's refunds from the period in which payments can still be corrected, oldest
+    first.
+    """
     since_ns = ledger.client.now_ns() - limits.REFUNDS_FOR_S * limits.NS_PER_S
     wanted = replace(_REFUNDS, since_ns=since_ns)
     size = limits.ROUND_PAYMENTS

@@ -163,7 +163,7 @@ def run(settings: Settings, *, ready: Callable[[str], None] | None = None) -> No
 
 
 async def _observe(route: Route, metrics: RouteMetrics) -> None:
-    """Periodically updates a route's metrics, and logs when it closes or reopens."""
+    """Periodically updates a route's metrics, and logs when the route closes or reopens."""
     said = ""
     while True:
         try:

@@ -56,7 +56,8 @@ class End:
         return format_amount(steps, self.unit.symbol, self.unit.exponent)
 
     def steps(self, text: str) -> int:
-        """Parses an amount such as `12.50 USD` in this account's unit, to minor units.
+        """Parses an amount such as `12.50 USD` in this account's unit, and returns it in minor
+        units.
 
         Raises:
             InvalidArgument: The text is malformed or lacks the unit's symbol.
@@ -72,7 +73,7 @@ class End:
 
 @dataclass(frozen=True, slots=True)
 class Position:
-    """A snapshot of a route's balances and remaining capacity.
+    """A route's balances and remaining capacity at one moment.
 
     Attributes:
         source: The account that payers place holds for.
@@ -166,7 +167,7 @@ class Route:
         )
 
     def _closed_because(self, now_ns: int) -> str:
-        """Returns the reason that the settings close the route, or ""."""
+        """Returns why the relayer's settings keep the route closed, or "" if they do not."""
         if not self._own.open:
             return "its settings close it"
         return "its rate has ended" if now_ns >= self._rate_until_ns else ""
@@ -210,7 +211,7 @@ class Route:
         )
 
     async def position(self, age_s: float = limits.POSITION_AGE_S) -> Position:
-        """Returns the route's position, cached for up to `age_s` seconds.
+        """Returns the route's balances and remaining capacity, cached for up to `age_s` seconds.
 
         Concurrent callers share one read.
         """
@@ -276,7 +277,7 @@ def check_accounts(settings: Settings, ledgers: dict[str, Ledger]) -> None:
 
 
 async def open_route(settings: Settings, name: str, ledgers: dict[str, Ledger]) -> Route:
-    """Validates a route's keys and accounts against its ledgers, and returns it.
+    """Validates a route's keys and accounts against its ledgers, and returns the route.
 
     Raises:
         ConfigurationError: A setting is invalid.
@@ -354,7 +355,7 @@ def _millionths(percent: str) -> int:
 
 @contextmanager
 def _line(settings: Settings, place: str) -> Iterator[None]:
-    """Converts errors in the block to a ConfigurationError that names the setting."""
+    """Converts errors raised in the `with` body to a ConfigurationError that names the setting."""
     try:
         yield
     except (InvalidArgument, AccessDenied) as error:

@@ -1,4 +1,4 @@
-"""API keys: who may call, and whose money pays for it.
+"""The gateway's API keys, which authenticate callers and determine who pays for their calls.
 
 An API key is 32 random bytes behind a prefix. Only its SHA-256 is stored; with that much
 entropy it needs no salt. Each entry also says what authorizes its holds: a SPEND key of the
@@ -122,7 +122,7 @@ class ApiKeys:
         return secret
 
     def require_free(self, name: str) -> None:
-        """Checks a name for a new API key.
+        """Checks that a name can be used for a new API key.
 
         Raises:
             InvalidArgument: It is invalid.
@@ -136,7 +136,8 @@ class ApiKeys:
             )
 
     def rotate(self, name: str) -> str:
-        """Replaces a key's secret, and returns the new one. Its limit and discount stay.
+        """Replaces an API key's secret and returns the new secret. The key keeps its limit and
+        discount.
 
         Raises:
             ConfigurationError: There is no such key, or it is revoked.
@@ -155,7 +156,7 @@ class ApiKeys:
         return secret
 
     def revoke(self, name: str) -> ApiKey:
-        """Revokes an API key. Its running calls finish.
+        """Revokes an API key. Calls that are already running are allowed to finish.
 
         Raises:
             ConfigurationError: There is no such key.
@@ -183,7 +184,7 @@ class ApiKeys:
         raise ConfigurationError(f"API key {name} not found.")
 
     def all(self) -> list[ApiKey]:
-        """Returns all keys, in the order in which they were made."""
+        """Returns all API keys, in order of creation."""
         if not self._path.exists():
             return []
         try:
@@ -192,17 +193,21 @@ class ApiKeys:
             raise ConfigurationError(f"{self._path} is not a valid API key file.") from error
 
     def signer(self, key: ApiKey) -> Signer | None:
-        """Returns the SPEND key behind an API key; None under a mandate."""
+        """Returns the SPEND key that signs an API key's holds, or None if the API key pays under a
+        mandate.
+        """
         if not key.spend_key:
             return None
         return read_key_file(self._directory / _DIRECTORY / key.spend_key).signer()
 
     def payer(self, secret: str) -> tuple[str, Payer] | None:
-        """Returns the name of an API key and who pays; None if it is not valid."""
+        """Returns the name and the payer of the API key with this secret, or None if the secret is
+        invalid.
+        """
         return self.payer_by_hash(_hash(secret))
 
     def payer_by_hash(self, hashed: str) -> tuple[str, Payer] | None:
-        """Like `payer`, given the SHA-256 of the API key in hexadecimal."""
+        """Returns an API key's name and payer, given the SHA-256 of its secret in hex."""
         now = time.monotonic()
         if now >= self._checked_at + limits.RELOAD_EVERY_S:
             self._checked_at = now
@@ -213,7 +218,7 @@ class ApiKeys:
         return self._payers.get(hashed)
 
     def _reload(self) -> None:
-        """Reads the file if it has changed."""
+        """Reloads the API keys from their file if it has changed."""
         try:
             found = self._path.stat()
         except FileNotFoundError:
@@ -243,7 +248,7 @@ class ApiKeys:
         )
 
     def _alter(self, name: str, alter: Callable[[ApiKey], ApiKey]) -> ApiKey:
-        """Changes one key, and returns it as it is then."""
+        """Updates one API key and returns the updated key."""
         self.get(name)
         self._change(lambda keys: [alter(each) if each.name == name else each for each in keys])
         return self.get(name)

@@ -70,7 +70,7 @@ def init(
     ] = 4096,
     listen: Annotated[str, typer.Option(help="The address for clients.")] = "127.0.0.1:8080",
 ) -> None:
-    """Create a gateway with its own account. Signed by the provider's OWNER key (-k)."""
+    """Create a gateway with its own account. Requires the provider's OWNER key (-k)."""
     if bool(model) == bool(price_list) or (price and price_list):
         raise InvalidArgument("Pass either --model, optionally with --price, or --prices.")
     prices: dict[str, dict[str, str] | None] = {model: None}
@@ -104,7 +104,9 @@ def init(
 
 @app.command()
 def names(options: Options, directory: _Directory = Path("gateway")) -> None:
-    """Register the names of models with prices. Signed by the provider's OWNER key (-k)."""
+    """Register the names of the gateway's priced models on the ledger. Requires the provider's
+    OWNER key (-k).
+    """
     settings = Settings.load(directory)
     with options.session(sends=True) as opened:
         setup.register_names(opened.client, settings, opened.client.signer)
@@ -123,7 +125,7 @@ def run(
         ),
     ] = False,
 ) -> None:
-    """Serve until Ctrl-C or SIGTERM."""
+    """Run the gateway until Ctrl-C or SIGTERM."""
     logging.basicConfig(format="%(asctime)s %(levelname)s %(message)s", level=logging.INFO)
     settings = Settings.load(directory)
     run_gateway(settings, releases_strangers=release, ready=_print_ready)
@@ -140,7 +142,9 @@ def new_key(
     customer: Annotated[str, typer.Option(help="With --mandate: who gave it.")] = "",
     directory: _Directory = Path("gateway"),
 ) -> None:
-    """Create an API key. --account needs the customer's OWNER key; --mandate the provider's."""
+    """Create an API key. With --account, requires the customer's OWNER key. With --mandate,
+    requires the provider's.
+    """
     if bool(account) == bool(mandate) or bool(customer) != bool(mandate):
         raise InvalidArgument("An API key needs --account, or --mandate and --customer.")
     if mandate and daily:
@@ -173,7 +177,9 @@ def new_key(
 def rotate(
     name: _Name, directory: _Directory = Path("gateway"), as_json: JsonOption = False
 ) -> None:
-    """Replace an API key's secret. Its limit and discount stay; the old secret stops working."""
+    """Replace an API key's secret, so that the old secret stops working. The key keeps its limit
+    and discount.
+    """
     secret = _keys_in(directory).rotate(name)
     Report({"name": name, "api_key": secret}, _KEEP_IT, [("API key", secret)]).print(
         as_json=as_json
@@ -212,7 +218,7 @@ def limit(
     ] = "",
     directory: _Directory = Path("gateway"),
 ) -> None:
-    """Limit what an API key spends in a day. Signed by the customer's OWNER key."""
+    """Set an API key's daily spending limit. Requires the customer's OWNER key."""
     api_keys = _keys_in(directory)
     key = api_keys.get(name)
     spender = api_keys.signer(key)
@@ -269,7 +275,9 @@ def discount(
 
 @app.command()
 def revoke(options: Options, name: _Name, directory: _Directory = Path("gateway")) -> None:
-    """Revoke an API key within a second, and the SPEND key behind it."""
+    """Revoke an API key and the SPEND key that pays for its calls. The API key stops working within
+    a second.
+    """
     api_keys = _keys_in(directory)
     key = api_keys.revoke(name)
     spender = api_keys.signer(key)

@@ -1,4 +1,4 @@
-"""A small model server for trying things out: it streams a few words back, and counts them.
+"""A small demo model server that streams back a few words and reports their token count.
 
 Its API is OpenAI's, with running totals on each chunk as vLLM has them. A word is a token.
 """
@@ -19,7 +19,7 @@ _ANSWER: Final = "You wrote: {}. No model is behind this, but each word of it is
 
 @asynccontextmanager
 async def running(address: str) -> AsyncIterator[None]:
-    """Serves at HOST:PORT within the block."""
+    """Runs the demo model server at HOST:PORT for the duration of the `with` statement."""
     app = web.Application()
     app.router.add_post("/v1/chat/completions", _complete)
     runner = web.AppRunner(app, access_log=None, handler_cancellation=True, shutdown_timeout=1)

@@ -1,4 +1,4 @@
-"""Ensures that a gateway's directory, and so its account, is used by one process only."""
+"""Ensures that only one process at a time uses a gateway's directory, and therefore its account."""
 
 import fcntl
 import os

@@ -36,14 +36,14 @@ _OPENAI_TYPES: Final = {402: "insufficient_quota", 429: "requests"}
 
 
 class JournalFull(TallystickError):  # noqa: N818 - named like the SDK's errors
-    """The journal cannot be written, usually because its disk is full."""
+    """The gateway's journal of open holds cannot be written, usually because the disk is full."""
 
     code = "JOURNAL_FULL"
     retryable = True
 
 
 class FundsBusy(TallystickError):  # noqa: N818 - as above
-    """Other calls of the same customer held the money for too long."""
+    """A call timed out waiting for funds that are on hold for the same customer's other calls."""
 
     code = "NO_ROOM_YET"
     retryable = True
@@ -53,7 +53,9 @@ class FundsBusy(TallystickError):  # noqa: N818 - as above
 
 
 class Throttled(TallystickError):  # noqa: N818 - as above
-    """The ledger accepts no more envelopes from this signer for now."""
+    """The ledger is temporarily rejecting this signer's envelopes because the signer exceeded its
+    quota.
+    """
 
     code = "THROTTLED"
     retryable = True
@@ -64,7 +66,7 @@ class Throttled(TallystickError):  # noqa: N818 - as above
 
 
 class PaymentRefused(TallystickError):  # noqa: N818 - as above
-    """An x402 payment does not pay for the call. Nothing was served for it."""
+    """An x402 payment was rejected, so the call was not served."""
 
     code = "PAYMENT_REFUSED"
 
@@ -111,6 +113,8 @@ def malformed_response() -> UpstreamError:
 
 
 def log_bug(error: Exception) -> None:
-    """Logs where an unexpected error occurred. Its message may quote a prompt or a secret."""
+    """Logs an unexpected error's type and traceback, but not its message, which could contain a
+    prompt or a secret.
+    """
     frames = "".join(traceback.format_tb(error.__traceback__))
     logging.getLogger("tallystick.gateway").error("Unexpected %s\n%s", type(error).__name__, frames)

@@ -1,4 +1,5 @@
-"""Counts the tokens that a model server has not reported, from this call's own content only.
+"""Estimates the token counts that a model server did not report, using only the content of the call
+itself.
 
 It uses the first of these that works:
 
@@ -53,7 +54,7 @@ def new_tracker(request: Request, prompt_estimate: int | None = None) -> UsageTr
 
 
 async def size_prompt(request: Request, tokenizer: Tokenizer) -> tuple[int, int]:
-    """Returns the most tokens that a prompt can have, and an estimate of them."""
+    """Returns an upper bound on a prompt's token count, and an estimate of the count."""
     if request.size_bytes > limits.MAX_ENCODED_BYTES:
         return request.prompt_bound(), request.prompt_estimate()
     prompt, extras = request.prompt, request.extras_json
@@ -70,18 +71,22 @@ def count_tokens_body(request: Request) -> Json:
 
 
 class Estimator:
-    """Completes the usage of one call."""
+    """Estimates the token counts that the model server did not report for one call."""
 
     def __init__(
         self, request: Request, tokenizer: Tokenizer | None, upstreams: Upstreams | None
     ) -> None:
-        """Without `upstreams`, the model server is not asked."""
+        """Creates an estimator. If `upstreams` is None, it sends no requests to the model
+        server.
+        """
         self._request = request
         self._tokenizer = tokenizer
         self._upstreams = upstreams
 
     async def used(self, tracker: UsageTracker, *, may_probe: bool = True) -> Used:
-        """Returns all that a call has used. `may_probe` allows the request for one token."""
+        """Returns a call's total usage, estimating any missing counts. `may_probe` allows a
+        one-token request to learn the prompt's token count.
+        """
         if tracker.is_exact:
             return tracker.used()
         prompt = None if tracker.prompt else await self._prompt(may_probe=may_probe)
@@ -133,7 +138,9 @@ class Estimator:
         return None if tokens is None else request.prompt_estimate(tokens)
 
     async def _prompt_by_probe(self) -> int | None:
-        """Sends the request again with a cap of one token, and returns the reported prompt."""
+        """Resends the request with an output limit of one token, and returns the prompt token count
+        that the model server reports.
+        """
         if self._upstreams is None:
             return None
         request, tracker = self._request, new_tracker(self._request)
@@ -158,7 +165,7 @@ class Estimator:
         return tracker.prompt_tokens if tracker.prompt else None
 
     async def _output(self, tracker: UsageTracker) -> int | None:
-        """Returns the tokens of the output that no report covers.
+        """Returns the token count of the output that the model server has not counted.
 
         A stream can end inside a word, and a part of a word can take more tokens than all of it.
         So the last word counts as one token.
@@ -183,7 +190,9 @@ class Estimator:
         return _token_count(await self._post("/tokenize", body | {"content": text, "prompt": text}))
 
     async def _post(self, path: str, body: Json) -> Json:
-        """Returns the server's JSON response; an empty object if it has none for this."""
+        """Posts to the model server and returns its JSON response, or an empty object if there is
+        no usable response.
+        """
         if self._upstreams is None:
             return {}
         try:
@@ -209,7 +218,9 @@ class Estimator:
 
 
 def _token_count(response: Json) -> int | None:
-    """Returns the count in a tokenizer's response. llama.cpp has no tokens for unknown input."""
+    """Returns the token count in a response from a server's tokenize endpoint. llama.cpp returns no
+    tokens for input that it does not recognize.
+    """
     tokens = response.get("tokens")
     count = len(tokens) if type(tokens) is list else 0
     count = count or response.get("count") or response.get("input_tokens") or 0

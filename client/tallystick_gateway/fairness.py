@@ -1,4 +1,6 @@
-"""Keeps one caller from using up what all callers share: call slots and the event loop."""
+"""Prevents one caller from using up the gateway's shared resources: concurrent call slots and event
+loop time.
+"""
 
 import asyncio
 import time
@@ -14,7 +16,7 @@ _LAG_SAMPLES: Final = 3
 
 
 class CallSlots:
-    """Bounds the concurrent requests, in all and for each caller."""
+    """Limits the number of concurrent requests, both in total and per caller."""
 
     def __init__(self, total: int, each: int) -> None:
         self.in_use = 0
@@ -28,7 +30,7 @@ class CallSlots:
 
     @contextmanager
     def slot(self, caller: str) -> Iterator[None]:
-        """Holds a slot within the block.
+        """Occupies one concurrent request slot for the duration of the `with` statement.
 
         Raises:
             ApiError: None is free for this caller.
@@ -49,7 +51,7 @@ class CallSlots:
 
 
 class RateLimit:
-    """Allows each caller a number of events in any minute."""
+    """Limits the number of events per caller in any 60-second period."""
 
     def __init__(self, per_minute: int) -> None:
         self._per_minute = per_minute
@@ -61,7 +63,9 @@ class RateLimit:
         self._times.setdefault(caller, deque(maxlen=self._per_minute)).append(time.monotonic())
 
     def wait_s(self, caller: Hashable) -> float:
-        """Returns how long the caller must wait before its next event; 0 if it need not."""
+        """Returns the seconds that the caller must wait before its next event, or 0 if no wait is
+        needed.
+        """
         times = self._times.get(caller)
         if times is None or len(times) < self._per_minute:
             return 0.0
@@ -69,19 +73,23 @@ class RateLimit:
 
 
 class ParseBudget:
-    """Delays a caller whose requests take more than a share of the event loop's time to parse."""
+    """Delays a caller if parsing its requests takes more than its allowed share of the event loop's
+    time.
+    """
 
     def __init__(self) -> None:
         self._ready_at: dict[str, float] = {}
 
     async def wait(self, caller: str) -> None:
-        """Waits until the caller has budget. Enter `spend` right after it."""
+        """Waits until the caller may use more parsing time. Enter the `spend` context manager
+        immediately afterwards.
+        """
         while (wait_s := self._ready_at.get(caller, 0.0) - time.monotonic()) > 0:  # noqa: ASYNC110
             await asyncio.sleep(wait_s)
 
     @contextmanager
     def spend(self, caller: str) -> Iterator[None]:
-        """Charges the processor time of the block to the caller."""
+        """Deducts the CPU time of the `with` body from the caller's parsing budget."""
         started = time.thread_time()
         try:
             yield
@@ -92,23 +100,25 @@ class ParseBudget:
 
 
 class LoopMonitor:
-    """Detects an event loop that cannot keep up, so that its timeouts are not blamed on others."""
+    """Detects an overloaded event loop, so that the resulting timeouts are not blamed on other
+    servers.
+    """
 
     def __init__(self) -> None:
         self._lags = deque([0.0] * _LAG_SAMPLES, maxlen=_LAG_SAMPLES)
 
     @property
     def is_overloaded(self) -> bool:
-        """Whether the loop has lagged in each of the latest samples."""
+        """Whether the event loop lagged in all of the recent samples."""
         return min(self._lags) > limits.MAX_LAG_S
 
     @property
     def has_lagged(self) -> bool:
-        """Whether it has lagged in any of them."""
+        """Whether the event loop lagged in any of the recent samples."""
         return max(self._lags) > limits.MAX_LAG_S
 
     async def run(self) -> None:
-        """Samples the lag until it is cancelled."""
+        """Measures the event loop's lag periodically, until the task is cancelled."""
         while True:
             due = time.monotonic() + limits.LAG_SAMPLE_S
             await asyncio.sleep(limits.LAG_SAMPLE_S)

@@ -18,7 +18,9 @@ Json: TypeAlias = dict[str, Any]
 
 
 class Verbatim:
-    """JSON text that `dumps` inserts as it is, such as a cost that must not become a float."""
+    """JSON text that `dumps` inserts unchanged, such as a cost that must not be converted to a
+    float.
+    """
 
     def __init__(self, text: bytes) -> None:
         self.text = text
@@ -56,7 +58,7 @@ def as_object(value: object) -> Json:
 
 
 def objects_in(value: object) -> list[Json]:
-    """Returns the objects in a list; none if the value is not a list."""
+    """Returns the JSON objects in a list. The result is empty if the value is not a list."""
     return [each for each in value if type(each) is dict] if type(value) is list else []
 
 
@@ -66,7 +68,7 @@ def utf8_size(text: str) -> int:
 
 @dataclass(frozen=True, slots=True)
 class JsonLimits:
-    """Bounds on the structure of a request, which decides how long parsing takes."""
+    """Limits on the structure of a request's JSON, which keep parsing time bounded."""
 
     containers: int = limits.MAX_JSON_CONTAINERS
     values: int = limits.MAX_JSON_VALUES

@@ -87,16 +87,16 @@ _FORBIDDEN_FIELDS: Final = (
 
 
 class User(Protocol):
-    """What LiteLLM knows of a virtual key."""
+    """LiteLLM's information about the user of one of its virtual API keys."""
 
     api_key: str | None  # its SHA-256
 
 
 class Part(Protocol):
-    """A response of LiteLLM, or a chunk of one."""
+    """A response from LiteLLM, or one chunk of a streamed response."""
 
     def model_dump(self) -> dict[str, Any]:
-        """Returns it as a JSON object."""
+        """Returns the response or chunk as a JSON object."""
 
 
 @dataclass(slots=True)
@@ -108,11 +108,15 @@ class _Call:
 
 
 class _ChargeHeaders(dict[str, str]):
-    """A charge's response headers. It is a class, so that no client's metadata can pose as one."""
+    """The response headers that report a charge. A dedicated class prevents clients from forging
+    them through request metadata.
+    """
 
 
 class Refusal(HTTPException):
-    """Gives LiteLLM's client the gateway's error. LiteLLM copies `type` to `error.type`."""
+    """An exception that passes a gateway error to LiteLLM's client. LiteLLM copies `type` to
+    `error.type`.
+    """
 
     def __init__(self, error: ApiError) -> None:
         super().__init__(error.status, error.body, error.headers)
@@ -120,10 +124,12 @@ class Refusal(HTTPException):
 
 
 class Budgets(CustomLogger):  # type: ignore[misc]  # LiteLLM is not there when types are checked
-    """The hook. Each process of LiteLLM has one, with a gateway's directory of its own."""
+    """The LiteLLM hook that charges calls to the ledger. Each LiteLLM process needs its own
+    instance and its own gateway directory.
+    """
 
     def __init__(self, directory: Path | str | None = None) -> None:
-        """Creates the hook. `async_setup_proxy` opens the ledger.
+        """Creates the hook without connecting. `async_setup_proxy` connects to the ledger.
 
         Args:
             directory: A gateway's; None for the one that the environment variable
@@ -138,7 +144,7 @@ class Budgets(CustomLogger):  # type: ignore[misc]  # LiteLLM is not there when 
         self._ending: set[asyncio.Task[Charge]] = set()
 
     async def async_setup_proxy(self) -> None:
-        """Opens the ledger, and settles what an earlier process left open.
+        """Connects to the ledger, and settles the holds that an earlier process left open.
 
         Raises:
             ConfigurationError, TallystickError: As `Gateway`; LiteLLM then does not start.
@@ -158,7 +164,8 @@ class Budgets(CustomLogger):  # type: ignore[misc]  # LiteLLM is not there when 
         await self._stack.aclose()
 
     def user(self, api_key: str) -> dict[str, object]:
-        """Returns LiteLLM's user for an API key, for proxies without a database.
+        """Returns the LiteLLM user for a gateway API key. Used by LiteLLM proxies that have no
+        database.
 
         Raises:
             HTTPException: The key is not valid.
@@ -174,7 +181,7 @@ class Budgets(CustomLogger):  # type: ignore[misc]  # LiteLLM is not there when 
     async def async_pre_call_hook(
         self, user_api_key_dict: User, cache: object, data: dict[str, Any], call_type: str
     ) -> dict[str, Any]:
-        """Holds the most that a call can cost.
+        """Places a hold for the call's maximum possible cost.
 
         Raises:
             Refusal: The request is invalid, or cannot be paid.
@@ -228,7 +235,8 @@ class Budgets(CustomLogger):  # type: ignore[misc]  # LiteLLM is not there when 
     async def async_post_call_streaming_iterator_hook(
         self, user_api_key_dict: User, response: AsyncIterator[Part], request_data: dict[str, Any]
     ) -> AsyncIterator[Part]:
-        """Journals each chunk before it is sent, and charges what was sent.
+        """Writes each chunk's usage to the journal before the chunk is sent, and charges for the
+        output that was sent.
 
         Raises:
             Refusal: No money is on hold for it, or the journal cannot be written.
@@ -265,7 +273,9 @@ class Budgets(CustomLogger):  # type: ignore[misc]  # LiteLLM is not there when 
         user_api_key_dict: User,
         traceback_str: str | None = None,
     ) -> None:
-        """Releases the hold of a call without a response. Refused calls have none."""
+        """Releases the hold of a call that failed without a response. A call that the hook rejected
+        has no hold.
+        """
         del original_exception, user_api_key_dict, traceback_str
         self._release(_name_in(request_data))
 
@@ -280,7 +290,8 @@ class Budgets(CustomLogger):  # type: ignore[misc]  # LiteLLM is not there when 
         return {f"x-tallystick-{name}": value for name, value in headers.items()}
 
     async def _open(self, hashed_key: str, data: dict[str, Any], call_type: str) -> _Call:
-        """Holds the money for a request, and replaces its fields in `data` by the rebuilt ones.
+        """Places a hold for a request, and replaces the request's fields in `data` with their
+        validated versions.
 
         Raises:
             ApiError: It cannot be sized or paid, or is not sold.
@@ -313,7 +324,8 @@ class Budgets(CustomLogger):  # type: ignore[misc]  # LiteLLM is not there when 
         return _Call(paid, CHAT.reader(request, paid.tracker))
 
     def _take(self, data: dict[str, Any]) -> _Call:
-        """Returns the call that a response belongs to. The caller must end it.
+        """Returns the paid call that a response belongs to. The code that takes the call must
+        settle it.
 
         Raises:
             Refusal: The response has no call.
@@ -326,17 +338,17 @@ class Budgets(CustomLogger):  # type: ignore[misc]  # LiteLLM is not there when 
         return call
 
     def _expect(self, name: str) -> None:
-        """Releases a hold whose request has ended, unless a response begins soon."""
+        """Schedules the release of a call's hold, in case its response does not begin shortly."""
         asyncio.get_running_loop().call_later(_BEGINS_WITHIN_S, self._release, name)
 
     def _release(self, name: str) -> None:
-        """Ends a call without a response, if there is one."""
+        """Releases the hold of the named call, if that call is still waiting for a response."""
         call = self._calls.pop(name, None)
         if call is not None:
             self._end(call)
 
     def _end(self, call: _Call) -> "asyncio.Future[Charge]":
-        """Charges what a call has used, also if whoever waits for that is cancelled."""
+        """Charges for a call's usage in a task that continues even if the caller is cancelled."""
         ending = asyncio.get_running_loop().create_task(_settle(call))
         self._ending.add(ending)
         ending.add_done_callback(self._ending.discard)
@@ -353,7 +365,9 @@ async def _settle(call: _Call) -> Charge:
 
 
 def _name_in(data: dict[str, Any]) -> str:
-    """Returns the name of a request's call. A value that a client has put there matches none."""
+    """Returns the name that identifies a call, from the request's metadata. A value forged by a
+    client matches no call.
+    """
     metadata = data.get(_METADATA)
     return str(metadata.get(_NAME)) if isinstance(metadata, dict) else ""
 
@@ -362,7 +376,8 @@ budgets: Final = Budgets()
 
 
 async def user_of(request: "Request", api_key: str | None) -> dict[str, object]:
-    """Lets LiteLLM take the gateway's API keys without a database, as its `custom_auth`.
+    """Authenticates the gateway's API keys as LiteLLM's `custom_auth` function, so that LiteLLM
+    needs no database.
 
     LiteLLM itself would open all its endpoints to them, also those of administrators.
 

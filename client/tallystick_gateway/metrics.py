@@ -17,7 +17,9 @@ _STATUSES: Final = (200, 400, 401, 402, 404, 408, 413, 429, 500, 502, 503, 504)
 
 
 class Metrics:
-    """The metrics of one gateway. Labelled counters start at zero, so their first event shows."""
+    """The metrics of one gateway. Labelled counters start at zero, so that their first event shows
+    as an increase.
+    """
 
     def __init__(self) -> None:
         self.registry = CollectorRegistry()

@@ -1,4 +1,6 @@
-"""One call under its hold. The HTTP relay and the LiteLLM hook both charge through it."""
+"""A model call and the hold that pays for it. Both the HTTP server and the LiteLLM hook charge
+calls through this module.
+"""
 
 import logging
 from typing import Final
@@ -16,7 +18,7 @@ _LOG: Final = logging.getLogger("tallystick.gateway")
 
 
 class PaidCall:
-    """A call whose money is held. `settle` must be called exactly once.
+    """A model call whose funds are on hold. `settle` must be called exactly once.
 
     `tracker` has the usage so far, and `estimator` completes what the server has not counted.
     """
@@ -41,14 +43,17 @@ class PaidCall:
 
     @property
     def is_within_hold(self) -> bool:
-        """Whether the hold was sized for the usage so far. Cheap enough for each chunk."""
+        """Whether the token counts so far are within those that the hold was sized for. Fast enough
+        to check on every chunk.
+        """
         tracker = self.tracker
         return tracker.output_tokens <= self._held_output and (
             tracker.prompt is None or tracker.prompt_tokens <= self._held_prompt
         )
 
     async def grow_hold(self) -> bool:
-        """Extends the hold for the usage so far, with headroom if the customer can afford it.
+        """Increases the hold to cover the usage so far, plus extra headroom if the customer can
+        afford it.
 
         Until the server has counted the prompt, the part of the hold that is for the prompt is not
         spent on output.
@@ -70,7 +75,8 @@ class PaidCall:
         return True
 
     def record(self) -> None:
-        """Writes the usage so far to the journal. Call it before output goes to the client.
+        """Writes the usage so far to the journal. Call this method before sending output to the
+        client.
 
         Raises:
             JournalFull: It was not written.
@@ -84,7 +90,9 @@ class PaidCall:
             self._recorded_usages, self._recorded_output = tracker.usages, tracker.output_tokens
 
     async def settle(self, used: Used | None) -> Charge:
-        """Charges the call, and releases the rest of its hold. None makes it free."""
+        """Charges for the call's usage, and releases the rest of its hold. If the usage is None,
+        the call is free.
+        """
         charge, model = await self.hold.settle(used), self.request.model
         if used is not None:
             self._metrics.charged(model, used, charge.loss)
@@ -96,7 +104,9 @@ class PaidCall:
         return charge
 
     def paid_share(self, used: Used, charge: Charge) -> float:
-        """Returns the share of the output that a charge pays for, after the prompt."""
+        """Returns the fraction of the output that a charge pays for, after the prompt's cost is
+        deducted.
+        """
         if not charge.loss:
             return 1.0
         total = charge.amount + charge.loss

@@ -1,4 +1,4 @@
-"""Takes the prices of routes out of a price list, such as `prices.csv`.
+"""Reads the prices of the gateway's models from a price catalog, such as `prices.csv`.
 
 A route has one price for each meter, whatever the hour, tier or length of a request. Price lists
 that say more are for cards: publish them, and leave `prices` out of the route.
@@ -20,7 +20,8 @@ _SHOWN: Final = 5
 
 
 def read_prices(path: Path, unit: str) -> dict[str, dict[str, str]]:
-    """Returns each model's prices, by meter, from one provider's list, as in `Route.prices`.
+    """Reads one provider's prices from a price catalog, by model and meter, in the format of
+    `Route.prices`.
 
     `unit` is what the gateway sells in.
 

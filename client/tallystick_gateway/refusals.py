@@ -85,7 +85,7 @@ def for_hold(error: TallystickError, *, is_x402: bool = False) -> ApiError:
 
 
 def is_busy(error: TallystickError) -> bool:
-    """Whether a hold was refused only because other holds have the money."""
+    """Whether a hold was rejected only because other holds have reserved the funds."""
     return isinstance(error, FundsBusy | FundsHeld) or getattr(error, "by_holds", False)
 
 

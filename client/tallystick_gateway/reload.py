@@ -1,4 +1,4 @@
-"""Applies edits of `gateway.toml` to a running gateway: prices, and everything else about routes.
+"""Applies edits of `gateway.toml` to a running gateway: prices and all other per-model settings.
 
 Only what changed in the file is applied. So a gateway that was started with other routes than its
 file has, as by `tallystick dev`, keeps those. An invalid file changes nothing, and is logged.
@@ -18,7 +18,7 @@ _RETRY_EVERY: Final = 10  # checks; a missing name can be registered without a c
 
 
 class Reloader:
-    """Watches the settings file of a service."""
+    """Watches a gateway's settings file for changes."""
 
     def __init__(self, service: Service) -> None:
         self._service = service
@@ -68,7 +68,9 @@ class Reloader:
 def _with_changes(
     running: dict[str, Route], before: dict[str, Route], after: dict[str, Route]
 ) -> dict[str, Route]:
-    """Returns the running routes with the differences between two versions of the file."""
+    """Returns the running model settings, updated with the differences between two versions of the
+    settings file.
+    """
     routes = {name: route for name, route in running.items() if name in after or name not in before}
     for name, route in after.items():
         if name in before and name in running:

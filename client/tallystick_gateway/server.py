@@ -48,7 +48,7 @@ _LIMITS_REPORT_HOLDS: Final = 3
 
 
 class Gateway:
-    """A gateway that runs within an `async with` block.
+    """A gateway that runs for the duration of an `async with` statement.
 
     Attributes:
         settings: What it was created with.
@@ -97,7 +97,7 @@ class Gateway:
         error: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
-        """Stops the gateway, and charges what it has served."""
+        """Stops the gateway, and charges for the calls that it has served."""
         await self._stack.aclose()
 
 
@@ -108,7 +108,8 @@ async def open_service(
     *,
     releases_strangers: bool = False,
 ) -> tuple[Service, ApiKeys]:
-    """Opens everything behind HTTP, and settles what an earlier process left open.
+    """Starts the gateway's components other than the HTTP server, and settles the holds that an
+    earlier process left open.
 
     `stack` closes it, after the pending charges. `upstreams` is asked for token counts; None if
     another program calls the model servers. For `releases_strangers`, see `Gateway`.
@@ -164,7 +165,8 @@ def run(
     releases_strangers: bool = False,
     ready: Callable[[str], None] | None = None,
 ) -> None:
-    """Runs a gateway in the main thread until SIGTERM or SIGINT. It waits for the ledger.
+    """Runs a gateway in the main thread until SIGTERM or SIGINT, first waiting for the ledger to
+    become reachable.
 
     Calls `ready` with the base URL once clients can connect. For `releases_strangers`, see
     `Gateway`.
@@ -207,7 +209,9 @@ def allow_files(count: int) -> int:
 
 
 def _idle_capacity(settings: Settings) -> int:
-    """Returns how many idle connections fit beside the calls, each of which takes two files."""
+    """Returns how many idle connections the open file limit allows, after reserving two file
+    descriptors per call.
+    """
     for_calls = 2 * settings.max_calls + limits.OWN_FILES
     allowed = allow_files(for_calls + 2 * limits.MAX_IDLE_CONNECTIONS)
     return min(limits.MAX_IDLE_CONNECTIONS, max(allowed - for_calls, allowed // 4))
@@ -259,7 +263,7 @@ class _Server(uvicorn.Server):
         return f"{url}/v1"
 
     async def stop(self) -> None:
-        """Accepts no more calls, and lets the running ones finish for a while."""
+        """Stops accepting calls, and gives running calls a grace period to finish."""
         self.should_exit = True
         if self._serving is not None:
             await asyncio.wait([self._serving], timeout=self._stop_after_s)

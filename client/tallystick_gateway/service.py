@@ -1,4 +1,4 @@
-"""Prices a request, and holds the most that it can cost."""
+"""Prices a request, and places a hold for its maximum possible cost."""
 
 import asyncio
 import logging
@@ -38,7 +38,7 @@ _LOG: Final = logging.getLogger("tallystick.gateway")
 
 @dataclass(frozen=True, slots=True)
 class Caller:
-    """Who sent a request.
+    """The sender of a request to the gateway.
 
     Attributes:
         name: The API key's name. All x402 callers share the empty name, and so one set of limits.
@@ -54,7 +54,9 @@ class Caller:
 
 
 class PaymentRequired(ApiError):  # noqa: N818 - the name of the status
-    """A 402 error, with the x402 offers that would pay for the call in `accepts`."""
+    """An HTTP 402 error. `accepts` lists the x402 offers with which the client can pay for the
+    call.
+    """
 
     def __init__(self, error: ApiError, accepts: list[dict[str, object]]) -> None:
         super().__init__(error.status, error.code, error.message)
@@ -62,7 +64,7 @@ class PaymentRequired(ApiError):  # noqa: N818 - the name of the status
 
 
 class Service:
-    """Everything behind HTTP.
+    """The gateway's pricing and billing logic, which the HTTP layer calls.
 
     `settings` has the routes as they were last reloaded. `x402` is None if x402 is off.
     """
@@ -75,7 +77,9 @@ class Service:
         upstreams: Upstreams | None,
         x402: X402 | None,
     ) -> None:
-        """Call `configure` before the first request. `quotes` is None without a PRICE key."""
+        """Creates the service. Call `configure` before the first request. `quotes` is None if the
+        gateway has no PRICE key.
+        """
         self.settings = settings
         self.holds = holds
         self.upstreams = upstreams
@@ -89,7 +93,8 @@ class Service:
         self._allowances: WeakKeyDictionary[Exception, Allowance | None] = WeakKeyDictionary()
 
     async def configure(self, settings: Settings) -> None:
-        """Switches to the routes of these settings. After an error, the old ones still apply.
+        """Switches to the models and prices in the given settings. If that fails, the old ones stay
+        in effect.
 
         Raises:
             ConfigurationError, InvalidArgument: A secret, tokenizer, name or price is invalid.
@@ -117,7 +122,8 @@ class Service:
         return self._client.write_amount(amount, self.settings.unit)
 
     async def open(self, request: Request, caller: Caller) -> PaidCall:
-        """Holds the money for a request. It may lower a cap that the client did not set.
+        """Places a hold for a request. May lower the output token limit if the client did not set
+        one.
 
         Raises:
             ApiError: The caller cannot pay, or the hold cannot be created now.
@@ -144,7 +150,7 @@ class Service:
     async def list_prices(
         self, models: Iterable[str], caller: Caller
     ) -> dict[str, dict[Meter, int]]:
-        """Returns the caller's prices per million tokens, for those models that have one."""
+        """Returns the caller's prices per million tokens, for each model that has prices."""
         found = {}
         for model in models:
             if self._quotes is not None and model in self._quotes:
@@ -160,7 +166,7 @@ class Service:
     async def _size_prompt(
         self, request: Request, tokenizer: Tokenizer | None, caller: Caller
     ) -> tuple[int, int]:
-        """Returns the most tokens that a prompt can have, and an estimate."""
+        """Returns an upper bound on a prompt's token count, and an estimate of the count."""
         if tokenizer is None:
             return request.prompt_bound(), request.prompt_estimate()
         async with self._encoding.setdefault(caller.name, asyncio.Lock()):  # one thread per caller
@@ -186,7 +192,9 @@ class Service:
     async def _reserve(
         self, request: Request, payer: Payer, pricing: Pricing, prompt_tokens: int
     ) -> Hold:
-        """Creates a hold, and fits the gateway's own cap to the payer's money if necessary."""
+        """Creates a hold. If the gateway chose the output token limit, lowers the limit as needed
+        to fit the payer's funds.
+        """
         for attempts_left in reversed(range(limits.MAX_CAP_FITS)):
             amount = pricing.maximum(prompt_tokens, request.output_bound)
             try:
@@ -210,7 +218,9 @@ class Service:
         raise FundsBusy
 
     async def _allowance(self, payer: Payer, error: TallystickError) -> Allowance | None:
-        """Reads the payer's allowance once per refusal, because refusals are cached."""
+        """Returns how much the payer can still reserve. Reads the ledger only once per rejection,
+        because rejections are cached and reused.
+        """
         if payer.signer is None and isinstance(error, FundsRefused):
             return None  # a mandate does not reveal the balance
         if error not in self._allowances:
@@ -228,7 +238,9 @@ class Service:
         allowance: Allowance | None,
         fit: int,
     ) -> ApiError:
-        """Returns the error for a lack of money, with the figures that show what to do."""
+        """Returns the error for insufficient funds, with the amounts that the caller needs in order
+        to fix the problem.
+        """
         refusal, field = refusals.for_hold(error), request.api.cap_field
         sentences = [refusal.message, f"This call can cost up to {self.format_amount(amount)}."]
         if allowance is not None:
@@ -264,7 +276,9 @@ class Service:
             return []
 
     async def _pricing(self, model: str, caller: Caller) -> Pricing:
-        """Returns the route's own prices, or the card's if it has none or the caller no name."""
+        """Returns a model's prices from the gateway's settings, or from the rate card if the
+        settings have none or the caller is anonymous.
+        """
         if self._quotes is not None and model in self._quotes and caller.principal != ANONYMOUS:
             if caller.payer is None:
                 return self._quotes.pricing(model, caller.principal, is_single=True)
@@ -276,7 +290,7 @@ class Service:
         return by_card(await self._client.cards.current(self._client.signer, sold_as), sold_as)
 
     async def _card_in_force(self, request: Request, at_ns: TimestampNs) -> Pricing:
-        """Returns the prices of the card that is in force by the ledger's time."""
+        """Returns the prices of the rate card that is in effect at the current log time."""
         sold_as = request.route.sold_as or request.model
         listing = await self._client.cards.compare(
             models=[sold_as], providers=[self._client.signer.principal], at_ns=at_ns
@@ -288,7 +302,9 @@ class Service:
 
 
 def _largest_cap(request: Request, pricing: Pricing, prompt_tokens: int, amount: int) -> int:
-    """Returns the largest cap, up to the request's, whose hold fits an amount; 0 if none does."""
+    """Returns the largest output token limit, up to the request's own, whose hold fits within an
+    amount. Returns 0 if none fits.
+    """
     low, high = 0, request.cap
     while low < high:
         cap = (low + high + 1) // 2

@@ -119,7 +119,7 @@ class Route(Section):
 
     @property
     def secret(self) -> str:
-        """The model server's API key; empty for none.
+        """The model server's API key, or "" if it has none.
 
         Raises:
             ConfigurationError: The variable is not set, or its value cannot be sent in a header.
@@ -205,7 +205,9 @@ class Settings(Section):
 
     @property
     def quoted_names(self) -> list[tuple[NameKind, str]]:
-        """The names of models and meters that the provider has to register for its quotes."""
+        """The model and meter names that the provider must register before the gateway can sign
+        quotes.
+        """
         found = {
             each
             for name, route in self.routes.items()

@@ -1,4 +1,4 @@
-"""Creates gateways, and API keys with the SPEND keys behind them.
+"""Creates gateways, API keys, and the SPEND keys that pay for each API key's calls.
 
     settings = open_gateway(client, "gateway", unit="USD", owner=shop, routes={"m-small": route})
     secret = issue_api_key(client, "gateway", "acme", "acme.usd", owner=acme, daily_limit=5_000)
@@ -105,7 +105,8 @@ def note_account(book: Book, settings: Settings) -> None:
 
 
 def register_names(client: Client, settings: Settings, owner: Signer) -> None:
-    """Registers the names of models and meters that quotes of these settings need.
+    """Registers the model and meter names that the gateway needs in order to sign quotes with the
+    given settings.
 
     Call it again with the provider's OWNER key after a route with prices was added.
     """

@@ -1,4 +1,4 @@
-"""Counts tokens with a model's own `tokenizer.json`, for routes that name one.
+"""Counts tokens with a model's own `tokenizer.json`, for models that have one configured.
 
 Encoding runs in a thread, so it keeps no other call waiting.
 """
@@ -56,7 +56,7 @@ class Tokenizer:
             ) from error
 
     async def count(self, texts: Iterable[str], *, special_as_text: bool = False) -> int:
-        """Returns the tokens of these texts, each encoded alone.
+        """Returns the token count of the given texts, tokenizing each text separately.
 
         `special_as_text` encodes the names of special tokens as text, which takes more tokens.
         """

@@ -49,7 +49,8 @@ class Attempt:
 
 @dataclass(frozen=True, slots=True)
 class ServerStatus:
-    """A model server `is_up` if it answered, and not with a proxy's or a starting server's error.
+    """A model server's health. `is_up` is true if it responded, unless the response was an error
+    from a proxy or from a server still starting.
 
     `context_lengths` is by the server's name for each model, where it reports them.
     """
@@ -78,7 +79,7 @@ class Upstreams:
         await self._session.close()
 
     async def call(self, request: Request, attempt: Attempt) -> aiohttp.ClientResponse:
-        """Sends a request, and returns the response once its status is 200.
+        """Sends a request to the model server, and returns its successful (status 200) response.
 
         If the server refuses something that the gateway added, the request is corrected and sent
         again: the cap's name, a cap that does not fit into the context, or running usage.
@@ -118,7 +119,9 @@ class Upstreams:
                 raise error
 
     def body(self, request: Request, cap: int, *, stream: bool) -> Json:
-        """Returns the upstream request, with the cap under the name that its server knows."""
+        """Returns the request body for the model server, with the output token limit in the field
+        that this server accepts.
+        """
         route, body = request.route, request.api.upstream_body(request, cap, stream=stream)
         if request.api.path == "chat/completions":
             name = route.cap_field or self._cap_names.get((route.upstream, body["model"]))
@@ -129,7 +132,9 @@ class Upstreams:
     async def post(
         self, request: Request, path: str, body: Json, attempt: Attempt | None = None
     ) -> aiohttp.ClientResponse:
-        """Posts JSON to a path below `/v1`, or beside it if the path starts with a slash."""
+        """Posts JSON to the model server. The path is relative to `/v1`, or to the parent of `/v1`
+        if it starts with a slash.
+        """
         route = request.route
         url = f"{route.upstream}/{path}"
         if path.startswith("/"):
@@ -171,7 +176,9 @@ class Upstreams:
         return UpstreamError(502, "upstream_unavailable", "The model server does not answer.")
 
     async def check(self, routes: Iterable[Route]) -> dict[str, ServerStatus]:
-        """Returns the status of these routes' servers, by address. Results are cached briefly."""
+        """Returns the status of the servers of the given models, by address. Results are cached
+        briefly.
+        """
         now, checks = asyncio.get_running_loop().time(), {}
         for address, route in {route.upstream: route for route in routes}.items():
             started, check = self._checks.get(address, (0.0, None))
@@ -203,7 +210,8 @@ class Upstreams:
 async def read_all(
     response: aiohttp.ClientResponse, start: bytes = b"", limit: int = limits.MAX_RESPONSE_BYTES
 ) -> bytes:
-    """Returns `start` and the rest of a response's body.
+    """Reads the rest of a response's body, and returns it appended to the bytes already read,
+    `start`.
 
     Raises:
         UpstreamError: It is longer than `limit`.
@@ -229,7 +237,9 @@ def _base_headers(route: Route) -> dict[str, str]:
 
 @cache
 def _proxy_for(address: str) -> str | None:
-    """Returns the environment's proxy. aiohttp's `trust_env` would look it up for each request."""
+    """Returns the proxy that the environment sets for a URL. Replaces aiohttp's `trust_env`, which
+    repeats the lookup on every request.
+    """
     parts = urlsplit(address)
     if parts.hostname in _LOOPBACK or urllib.request.proxy_bypass(parts.netloc):
         return None
@@ -238,7 +248,9 @@ def _proxy_for(address: str) -> str | None:
 
 
 def _refuses_name(request: Request, error: UpstreamError, name: str) -> bool:
-    """Whether an error says that the server does not know the cap under this name."""
+    """Whether an error says that the model server does not recognize the field name used for the
+    output token limit.
+    """
     if request.api.path != "chat/completions" or request.route.cap_field or not name:
         return False
     is_named = error.param == name or name in error.message
@@ -251,7 +263,9 @@ def _refuses_name(request: Request, error: UpstreamError, name: str) -> bool:
 
 
 def _cap_exceeds_context(request: Request, error: UpstreamError) -> bool:
-    """Whether the prompt might fit into the context without the cap."""
+    """Whether an error suggests that the request exceeds the context window only because of its
+    output token limit.
+    """
     is_prompt_alone = "available context" in error.message  # llama.cpp does not count the cap
     if error.code != CONTEXT_LENGTH or is_prompt_alone or request.api.path == "messages":
         return False
@@ -260,7 +274,9 @@ def _cap_exceeds_context(request: Request, error: UpstreamError) -> bool:
 
 
 def _accepted_cap(request: Request, error: UpstreamError) -> int:
-    """Returns the highest cap that an error about a too high one names; 0 if it names none."""
+    """Returns the maximum output token limit stated in a model server's "limit too high" error, or
+    0 if it states none.
+    """
     if error.code == CONTEXT_LENGTH or not _ABOUT_CAP.search(f"{error.param} {error.message}"):
         return 0
     return max((number for number in _numbers(error) if number < request.cap), default=0)
@@ -271,7 +287,9 @@ def _numbers(error: UpstreamError) -> list[int]:
 
 
 def _context_lengths(listing: Json) -> dict[str, int]:
-    """Reads the model list of vLLM and SGLang, OpenRouter, Groq, or llama.cpp."""
+    """Returns each model's context length from a model list in the format of vLLM, SGLang,
+    OpenRouter, Groq or llama.cpp.
+    """
     found = {}
     models = objects_in(listing.get("data"))
     for model in models:

@@ -37,7 +37,9 @@ _PLACEHOLDER: Final = re.compile("(?:x402(?:-([0-9a-f]{32}))?)?", re.IGNORECASE)
 
 
 def claimed_principal(api_key: str) -> PrincipalId | None:
-    """Returns the principal that an unpaid request names, or `ANONYMOUS`; None for a real key."""
+    """Returns the principal named in an x402 caller's placeholder API key, or `ANONYMOUS` if it
+    names none. Returns None for a real API key.
+    """
     found = _PLACEHOLDER.fullmatch(api_key)
     if found is None:
         return None
@@ -46,20 +48,24 @@ def claimed_principal(api_key: str) -> PrincipalId | None:
 
 @dataclass(frozen=True, slots=True)
 class X402:
-    """Makes offers for a gateway's account, and checks payments against them."""
+    """Creates x402 offers that pay into a gateway's account, and checks payments against those
+    offers.
+    """
 
     ledger_id: LedgerId
     account: AccountId
     unit: UnitId
 
     def offer(self, pricing: Pricing, amount: int) -> dict[str, object]:
-        """Returns the entry of `accepts` for a call that can cost `amount`."""
+        """Returns the x402 offer, as an entry of a 402 response's `accepts` list, for a call that
+        costs at most `amount`.
+        """
         life_s = int(limits.HOLD_LIFE_S)
         offer = X402Offer(self.unit, self.account, amount, life_s, pricing.terms, pricing.quote)
         return offer.requirements(self.ledger_id)
 
     def parse(self, header: str) -> X402Payment:
-        """Parses PAYMENT-SIGNATURE, and verifies its signature.
+        """Parses an x402 PAYMENT-SIGNATURE header, and verifies its signature.
 
         Raises:
             ApiError: It is invalid.

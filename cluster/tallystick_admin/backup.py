@@ -83,13 +83,16 @@ def back_up(
 
 
 def _explain(client: Client, known: str) -> None:
-    """Raises `LedgerForked` or `LedgerRestored` if the log does not extend the backup."""
+    """Raises `LedgerForked` or `LedgerRestored` if the ledger's log is not a continuation of the
+    backup.
+    """
     if known:
         client.proofs.checkpoint(since=Note.parse(known), quorum=1)
 
 
 def _survey(client: Client, needed: int) -> tuple[list[str], int]:
-    """Returns the node addresses, leader last, and a log size that `needed` nodes have.
+    """Returns the node addresses, with the leader last, and a log size that at least `needed` nodes
+    have reached.
 
     Waits briefly for followers to apply what the leader has already acknowledged.
     """
@@ -111,7 +114,7 @@ def _survey(client: Client, needed: int) -> tuple[list[str], int]:
 def _blocks(
     client: Client, writer: Writer, endpoint: str, end: int
 ) -> Iterator[tuple[bytes, bytes]]:
-    """Yields blocks from one node until the writer reaches `end` or is full."""
+    """Yields log blocks from one node until the backup writer reaches `end` or is full."""
     while writer.tree_size < end and not writer.is_full:
         page = client.proofs.blocks(writer.next_sequence, endpoint=endpoint)
         if not page:

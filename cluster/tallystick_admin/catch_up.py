@@ -15,7 +15,9 @@ from tallystick_node.storage.disk_space import RESERVE_FILE
 
 @dataclass(frozen=True, slots=True)
 class CaughtUp:
-    """The number of reachable nodes, and the entries and bytes that a node copied."""
+    """The result of a node's catch-up: the number of reachable nodes, and how many log entries and
+    bytes the node copied.
+    """
 
     nodes: int
     entries: int

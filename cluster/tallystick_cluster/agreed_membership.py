@@ -28,7 +28,8 @@ _CHANGEABLE: Final = 3
 
 
 def who_runs(ca_pem: bytes, endpoints: Sequence[str]) -> GetStatusResponse:
-    """Returns the newest status of any node, including its membership table.
+    """Returns the most up-to-date status that any node reports, including that node's view of the
+    membership.
 
     This trusts a single node, so it is only for local clusters.
 
@@ -50,7 +51,8 @@ def _require_changeable(status: GetStatusResponse) -> None:
 def agreed_membership(
     genesis: Genesis, ca_pem: bytes, endpoints: Sequence[str], *, to_change: bool = False
 ) -> Membership:
-    """Returns the membership that two nodes agree on, or that the only responder has.
+    """Returns the membership that two nodes agree on or, if only one node responds, that node's
+    membership.
 
     Each member includes every address that any node reported for it. `to_change` requires that the
     rules support membership changes.

@@ -33,7 +33,7 @@ class AdditionCancelledError(ClusterError):
 
 
 class DataError(ClusterError):
-    """The bundled usage data does not contain what was requested."""
+    """The demos' bundled usage data does not contain the requested items."""
 
 
 class DemoError(ClusterError):

@@ -16,7 +16,7 @@ ENDING: Final = (signal.SIGTERM, signal.SIGHUP)
 
 @contextmanager
 def ended_by_signals() -> Iterator[None]:
-    """Raises `KeyboardInterrupt` on SIGTERM or SIGHUP while the block runs."""
+    """Raises `KeyboardInterrupt` on SIGTERM or SIGHUP while the `with` body runs."""
 
     def interrupt(_number: int, _frame: FrameType | None) -> NoReturn:
         raise KeyboardInterrupt

@@ -72,7 +72,9 @@ def process_of(layout: ClusterLayout, raft_id: int) -> psutil.Process | None:
 
 
 def _is_same(process: psutil.Process, noted: dict[str, float | str]) -> bool:
-    """Returns whether a process is the one in the PID file, despite PID reuse."""
+    """Returns whether a process is the one that the PID file recorded, and not a later process that
+    reused the PID.
+    """
     if "start" in noted:
         return _start_of(process.pid) == noted["start"]
     return abs(process.create_time() - float(noted["started"])) < START_TOLERANCE_S
@@ -131,7 +133,9 @@ def start_node(
 
 
 def _note(path: Path, text: str, process: subprocess.Popen[bytes]) -> None:
-    """Writes the PID file. If the disk is full, retries until the node frees space."""
+    """Writes a node's PID file. If the disk is full, retries until the node has freed some
+    space.
+    """
     deadline_s = time.monotonic() + START_TIMEOUT_S
     while True:
         try:
@@ -253,7 +257,9 @@ def ask_status(
 
 
 def _token(layout: ClusterLayout, request: bytes) -> bytes:
-    """Signs a status request with the operator's key, as state digests require."""
+    """Signs a status request with the operator's key, which a node requires before it reports its
+    state digest.
+    """
     expires_at_ns = TimestampNs(time.time_ns() + TOKEN_LIFETIME_NS)
     return sign(
         layout.operator_key, layout.ledger_id, STATUS_METHOD, request, expires_at_ns

@@ -141,7 +141,7 @@ def _alone(layout: ClusterLayout) -> AbstractContextManager[None]:
 
 
 def _join(layout: ClusterLayout, on_copied: OnCopied) -> ClusterLayout:
-    """Adds one node, rolling the addition back if it is interrupted."""
+    """Adds one node to the cluster, and rolls the change back if it is interrupted."""
     membership = _membership(layout, _newest(layout))
     larger, address = _prepare(layout, _next_id(layout, membership))
     try:
@@ -195,7 +195,9 @@ def _finish(layout: ClusterLayout) -> None:
 
 
 def _next_id(layout: ClusterLayout, membership: Membership) -> int:
-    """Returns the Raft ID of an unfinished addition, or else the next unused ID."""
+    """Returns the Raft ID for a new node: that of a node whose addition is unfinished, or else the
+    next unused ID.
+    """
     begun = [
         raft_id
         for raft_id in membership.known.keys() - membership.gone.keys()
@@ -228,7 +230,9 @@ def _prepare(layout: ClusterLayout, raft_id: int) -> tuple[ClusterLayout, NodeAd
 
 
 def _details(layout: ClusterLayout, address: NodeAddress) -> NodeDetails:
-    """Returns a node's keys and addresses with proofs of possession, for its invitation."""
+    """Returns the details for inviting a node: its public keys, its addresses, and proof that it
+    holds the private keys.
+    """
     keys = layout.node_directory(address.raft_id) / IDENTITY_DIRECTORY
     return NodeDetails.prove(
         layout.ledger_id,

@@ -34,7 +34,8 @@ def ask_node(
     timeout_s: float,
     metadata: tuple[tuple[str, bytes]] | None = None,
 ) -> ledger_pb2.GetStatusResponse | None:
-    """Sends an encoded GetStatus request to a node's client `host:port`. None if the call fails.
+    """Sends an encoded GetStatus request to a node's client address (`host:port`). Returns None if
+    the call fails.
 
     `metadata` is a read token, for requests that need authorization.
     """

@@ -88,7 +88,9 @@ class NodeCredentials:
 
     @property
     def transport_identity(self) -> bytes:
-        """The public key hash (32 bytes) by which the genesis pins this node."""
+        """The 32-byte hash of the node's TLS public key, by which the genesis identifies the
+        node.
+        """
         return transport_identity(self.certificate_pem)
 
 
@@ -162,7 +164,8 @@ def issue_node_certificate(
 
 
 def create_certificate_request(raft_id: int, *, authorities: bytes, now_ns: int) -> NodeCredentials:
-    """Creates a node's TLS key and a self-signed certificate, as a signing request.
+    """Creates a node's TLS key, and a self-signed certificate that serves as its certificate
+    signing request.
 
     Use this when the CA is on another machine, where `grant_certificate` issues the trusted
     certificate. `authorities` holds the CA certificates that peers must chain to, as PEM.
@@ -208,7 +211,8 @@ def renew_node_certificate(
     now_ns: int,
     names: Sequence[str] | None = None,
 ) -> bytes:
-    """Reissues a certificate of this CA for the same key, with a new validity period.
+    """Reissues a certificate that the same CA signed, keeping its key and giving it a new validity
+    period.
 
     The old certificate may have expired. `names` replaces its host names and IP addresses, or None
     keeps them. Returns PEM.
@@ -235,7 +239,8 @@ def renew_node_certificate(
 def replace_certificate(
     ca: CertificateAuthority, certificate_pem: bytes, raft_id: int, *, now_ns: int
 ) -> bytes:
-    """Reissues a node's certificate under `ca`, whichever CA signed the old one.
+    """Reissues a node's certificate signed by `ca`, regardless of which CA signed the old
+    certificate.
 
     The caller must already have verified that the key belongs to the node.
 

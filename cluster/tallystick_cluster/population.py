@@ -69,7 +69,7 @@ class Party:
 
 @dataclass(frozen=True, slots=True)
 class Payee:
-    """A payee's key seed, with the concatenated IDs and key seeds of its channels.
+    """A generated payee's key seed, and the concatenated IDs and key seeds of its payment channels.
 
     Each seed is 32 bytes, and each channel ID is 16. The channel keys belong to the payers.
     """
@@ -95,7 +95,8 @@ class Offers:
 
 @dataclass(frozen=True, slots=True)
 class Population:
-    """The generated parties on one ledger, with optional channels and rate cards.
+    """The generated principals on one ledger for a load test or demo, with optional channels and
+    rate cards.
 
     All parties have the same number of accounts. `write` does not save `payees` or `offers`.
     """
@@ -137,7 +138,7 @@ class Population:
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """A population and the signed envelopes that create it.
+    """A set of generated principals and accounts, and the signed envelopes that create them.
 
     Each group of envelopes depends on the previous groups. All accounts are in `unit`.
     """
@@ -165,7 +166,7 @@ def plan_population(
     accounts_each: int,
     funds: int = FUNDS,
 ) -> Plan:
-    """Signs the envelopes that create a unit, paying principals and their accounts.
+    """Signs the envelopes that create a unit, a set of payers, and the payers' accounts.
 
     Each account is issued `funds`. `operator` must be the only operator key in the genesis.
     """

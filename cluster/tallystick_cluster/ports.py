@@ -1,4 +1,4 @@
-"""Moves a stopped local cluster off ports that other programs now use."""
+"""Assigns new ports to a stopped local cluster if other programs now use its old ones."""
 
 import json
 import socket

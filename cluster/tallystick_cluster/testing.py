@@ -56,7 +56,7 @@ class DevLedger:
 
 @contextmanager
 def running(directory: Path | str, *options: str) -> Iterator[DevLedger]:
-    """Runs `tallystick dev` in a subprocess for the duration of the block.
+    """Runs `tallystick dev` in a subprocess for the duration of the `with` statement.
 
     Args:
         directory: The directory for the ledger's data.

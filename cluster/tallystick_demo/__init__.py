@@ -1,4 +1,5 @@
-"""Demo: three nodes settle real LLM usage, survive a leader crash and verify it.
+"""A demo in which three nodes settle real LLM usage, survive a leader crash and verify that nothing
+was lost.
 
 | module | purpose |
 |---|---|

@@ -56,7 +56,9 @@ class AcknowledgementLog:
 
     @property
     def newest(self) -> int:
-        """The highest `first_sequence` acknowledged so far. Read it before sending."""
+        """The highest `first_sequence` of any acknowledged envelope. Read this property before
+        sending an envelope.
+        """
         return self._newest
 
     def tell(self, envelope: bytes, told: Acknowledgement, sent_after: int) -> None:
@@ -85,7 +87,9 @@ class AcknowledgementLog:
                 future.set_result(None)
 
     def refuse(self, envelope: bytes, code: Code) -> None:
-        """Records a permanent rejection and flags it if the envelope was acknowledged."""
+        """Records an envelope's permanent rejection, and reports a contradiction if the envelope
+        was also acknowledged.
+        """
         self.refused[code.name] += 1
         digest = header_digest(envelope)
         if digest in self.told:

@@ -9,7 +9,9 @@ SHOWN_PROBLEMS: Final = 3
 
 @dataclass(frozen=True, slots=True)
 class Check:
-    """One end-of-run check: a machine-readable `name`, and `text` followed by any problems."""
+    """The result of one end-of-run check. `name` is machine-readable, and `text` describes the
+    check and any problems found.
+    """
 
     name: str
     ok: bool
@@ -17,7 +19,8 @@ class Check:
 
 
 def check(name: str, text: str, problems: Iterable[str], *, count: int = 1) -> Check:
-    """Builds a `Check` that fails if there are problems or `count` is zero.
+    """Builds a check result, which fails if there are problems or if `count`, the number of items
+    checked, is zero.
 
     `count` is the number of items compared, so a check cannot pass vacuously.
     """

@@ -64,7 +64,7 @@ class OutageFigures:
 
 @dataclass(frozen=True, slots=True)
 class Figures:
-    """The statistics and check results of one run of the demo.
+    """The statistics of one run of the failover demo, and the results of its checks.
 
     Attributes:
         requests: Number of requests replayed from the trace.

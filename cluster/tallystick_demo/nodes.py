@@ -63,7 +63,7 @@ async def led(layout: ClusterLayout, screen: Screen) -> AsyncIterator[AsyncClien
 
 @contextmanager
 def first_failure() -> Iterator[None]:
-    """Re-raises only the first exception of a task group, which caused the others."""
+    """Re-raises only a task group's first exception, since later ones are its consequences."""
     try:
         yield
     except ExceptionGroup as failed:
@@ -102,7 +102,7 @@ async def agreed(layout: ClusterLayout) -> list[ReportedState]:
 
 @contextmanager
 def timed(screen: Screen, text: str) -> Iterator[None]:
-    """Prints `text` with the elapsed time when the block completes."""
+    """Prints `text` with the elapsed time when the `with` statement's body completes."""
     started_s = time.monotonic()
     yield
     screen.step(text, time.monotonic() - started_s)
@@ -110,7 +110,8 @@ def timed(screen: Screen, text: str) -> Iterator[None]:
 
 @contextmanager
 def nodes_stopped(layout: ClusterLayout, screen: Screen) -> Iterator[None]:
-    """Stops the nodes on exit. After an error, first prints the logs of dead nodes.
+    """Stops the nodes on exit. If an exception was raised, first prints the output of any node that
+    died.
 
     Signals are ignored while the nodes are being stopped.
     """

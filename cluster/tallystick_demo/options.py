@@ -67,7 +67,7 @@ class Options:
 
 @contextmanager
 def playing(command: str, keep: Path | None, screen: Screen) -> Iterator[Path]:
-    """Yields the cluster directory and converts errors and signals to exit codes.
+    """Provides the cluster directory for a demo run, and turns errors and signals into exit codes.
 
     The directory is `keep`, or else a temporary one that is removed afterwards.
 

@@ -72,7 +72,7 @@ def leader_among(states: Sequence[NodeState]) -> int:
 
 
 def longest_silence_s(acknowledged_at_s: Sequence[float], killed_at_s: float) -> float:
-    """Returns the longest gap between acknowledgements after the kill, in seconds.
+    """Returns the longest gap between acknowledgements after the leader was killed, in seconds.
 
     `acknowledged_at_s` must be ascending and use the same clock as `killed_at_s`.
     """

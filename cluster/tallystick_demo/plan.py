@@ -133,7 +133,7 @@ def make_plan(
 def _endow(
     jobs: Sequence[Job], weights: Sequence[ClientWeight], offers: Sequence[Offer], in_flight: int
 ) -> tuple[Consumer, ...]:
-    """Computes each consumer's deposits, deliberately underfunding every sixth one."""
+    """Computes each consumer's deposits, deliberately underfunding every sixth consumer."""
     cost_nano = [0] * len(weights)
     tokens = [0] * len(weights)
     for job in jobs:

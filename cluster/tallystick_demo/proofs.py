@@ -1,4 +1,4 @@
-"""End-of-run checks that compare the nodes' logs with the receipts and the trace.
+"""End-of-run checks that compare the nodes' logs with the receipts and the input request trace.
 
 Each check is a pure function of the replays (`replay.py`), the client's receipts (`settle.py`), the
 plan and a fresh copy of the trace. A check with no data to compare fails.
@@ -126,7 +126,9 @@ def same_log(evidence: Evidence) -> Check:
 
 
 def same_state(evidence: Evidence) -> Check:
-    """Checks that replayed, reported and snapshotted state digests all match."""
+    """Checks that the state digests from log replay, from the running nodes and from snapshots all
+    match.
+    """
     first = evidence.nodes[0]
     problems = [
         f"the replay of node {node.raft_id} differs from that of node {first.raft_id}"
@@ -186,7 +188,7 @@ def debits_equal_credits(evidence: Evidence) -> Check:
 
 
 def tokens_as_in_the_trace(evidence: Evidence) -> Check:
-    """Checks that the tokens captured for each settled request match the trace."""
+    """Checks that each settled request was charged the token count given in the input trace."""
     expected = {usage.number: usage.tokens for usage in _settled_usage(evidence)}
     problems = _compare_captures(evidence, expected, lambda party: party.tokens)
     total = sum(expected.values())
@@ -251,7 +253,7 @@ def balances_as_paid(evidence: Evidence) -> Check:
 
 
 def receipt_by_itself(evidence: Evidence) -> Check:
-    """Checks that a signed receipt verifies offline against the genesis alone."""
+    """Checks that a signed receipt can be verified offline, using only the genesis."""
     receipt = evidence.receipt
     if receipt is None:
         return check(

@@ -58,7 +58,7 @@ class Observed:
 
 
 def run_demo(options: Options, reporter: Reporter) -> Figures:
-    """Runs the failover demo and returns its statistics and check results.
+    """Runs the failover demo and returns its statistics and the results of its checks.
 
     Raises:
         ClusterError: The cluster could not be created, or failed during the run.

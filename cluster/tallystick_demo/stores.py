@@ -1,4 +1,5 @@
-"""Replays the stores of stopped nodes and compares them with acknowledgements.
+"""Replays the logs of stopped nodes and compares them with the acknowledgements that clients
+received.
 
 The replay trusts nothing that a running node reported. It opens each store with all startup checks,
 verifies each entry's digest, and replays the log from the genesis in a local kernel.
@@ -25,7 +26,7 @@ from tallystick_node.storage import Store
 
 @dataclass(slots=True)
 class Holding:
-    """The log entries, executed envelopes and final state of one replayed store.
+    """The log entries, executed envelopes and final state found by replaying one node's log.
 
     Attributes:
         raft_id: The node's Raft id.
@@ -97,7 +98,7 @@ def _replay(raft_id: int, store: Store, last_index: int, genesis: bytes) -> Hold
 
 
 def executed_by(payload: bytes, applied: Applied) -> Iterator[tuple[Envelope, Acknowledgement]]:
-    """Yields each envelope that a block executed with its outcome, skipping duplicates."""
+    """Yields (envelope, outcome) for each envelope executed in a block, skipping duplicates."""
     at, results = 0, applied.results
     for envelope, (code, _, count, sequence, timestamp_ns) in zip(
         Block.parse(payload).envelopes, OUTCOME.iter_unpack(applied.outcomes), strict=True

@@ -46,7 +46,9 @@ class AliasFinder:
     def find_spec(
         self, name: str, path: Sequence[str] | None, target: ModuleType | None = None
     ) -> ModuleSpec | None:
-        """Returns a spec for a moved module or one with moved names, or else None."""
+        """Returns an import spec if the module, or a name in it, has moved. Otherwise returns
+        None.
+        """
         if (current := self.resolve(name)) != name:
             found = find_spec(current)
             if found is None:
@@ -71,7 +73,7 @@ class _MovedModule:
         self._loader: Any = target.loader
 
     def create_module(self, _spec: ModuleSpec) -> None:
-        """Returns None to request the default module creation."""
+        """Returns None, so that Python creates the module in the default way."""
 
     def exec_module(self, module: ModuleType) -> None:
         sys.modules[module.__name__] = import_module(self._name)

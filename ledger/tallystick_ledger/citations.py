@@ -68,7 +68,7 @@ class Leg:
 
 @dataclass(frozen=True, slots=True)
 class Citation:
-    """The accounts and amounts of an earlier payment that a correction cites.
+    """The accounts and amounts of an earlier payment that a refund, dispute or reprice refers to.
 
     Attributes:
         sequence_number: The cited record's sequence number.
@@ -127,14 +127,15 @@ class Citation:
 
 
 class Citations:
-    """The citations supplied with one block, indexed by sequence number.
+    """The details of the earlier payments that one block corrects, indexed by sequence number.
 
     Attributes:
         first_sequence: The block's first sequence number. Only earlier records can be cited.
     """
 
     def __init__(self, block: Block, data: bytes) -> None:
-        """Decodes `data` and checks that it covers exactly the records that `block` cites.
+        """Decodes `data` and checks that it describes exactly the earlier records that `block`
+        refers to.
 
         Raises:
             CitationError: The citations differ from `cited_sequences(block)` or are out of order.
@@ -156,7 +157,8 @@ class Citations:
 
 
 def cited_sequences(block: Block) -> tuple[SequenceNumber, ...]:
-    """Returns the sorted sequence numbers of the earlier records that a block cites.
+    """Returns the sorted sequence numbers of the earlier records that a block's corrections refer
+    to.
 
     These are the first 256 distinct records named by the block's corrections (`CITING_KINDS`),
     whether or not the corrections are valid.
@@ -179,7 +181,8 @@ def posting_of(
     result: bytes,
     effects: Iterable[bytes],
 ) -> Citation:
-    """Builds the citation of an executed record from its result and effects.
+    """Builds the `Citation` (accounts and amounts paid) of an executed record from its result and
+    effects.
 
     The citation is empty if the record made no refundable payment. `record` and each effect are 128
     bytes, and `result` is 16 bytes.
@@ -217,7 +220,9 @@ def posting_of(
 
 
 class Postings:
-    """An in-memory index of past payments that supplies the citations for new blocks."""
+    """An in-memory index of past payments, used to look up the payments that a new block
+    corrects.
+    """
 
     def __init__(self) -> None:
         self._moved: dict[int, Citation] = {}
@@ -252,7 +257,7 @@ class Postings:
         return iter(self._moved.values())
 
     def of(self, block: bytes) -> bytes:
-        """Returns the encoded citations needed to apply `block`."""
+        """Returns the encoded details of the earlier payments that `block` corrects."""
         return b"".join(
             self._moved.get(number, Citation(number)).encode()
             for number in cited_sequences(Block.parse(block))

@@ -64,7 +64,8 @@ class ProofError(LedgerError, ValueError):
 
 
 class UnknownNodesError(ProofError):
-    """A checkpoint lacks enough known signatures but is signed by unknown nodes.
+    """A checkpoint has too few signatures from known nodes, but also has signatures from unknown
+    nodes.
 
     The nodes may have joined recently. Retry with a newer members file.
     """

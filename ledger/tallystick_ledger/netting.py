@@ -54,7 +54,7 @@ def positions_of(balances: Mapping[AccountId, int]) -> list[Position]:
 def positions_hash(
     ledger_id: LedgerId, unit: UnitId, window: int, positions: Sequence[Position]
 ) -> bytes:
-    """Returns the hash with which a SETTLE record commits to a window's positions.
+    """Returns the hash of a netting window's net positions, which a SETTLE record must contain.
 
     `positions` must be sorted by account id.
     """

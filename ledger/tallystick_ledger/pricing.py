@@ -95,7 +95,9 @@ class Line(Protocol):
 
     @property
     def above(self) -> int:
-        """The request length above which the line applies, or 0 for any length."""
+        """The line applies only to requests whose context length exceeds this value. 0 means any
+        length.
+        """
 
     @property
     def window(self) -> Window:
@@ -103,7 +105,9 @@ class Line(Protocol):
 
     @property
     def price(self) -> int:
-        """The price in minor units per million metered units."""
+        """The price in minor units per million of the metered quantity, such as per million
+        tokens.
+        """
 
     @property
     def same_as(self) -> NameId:
@@ -156,7 +160,7 @@ def price(
     usage: Mapping[NameId, int],
     served: Served,
 ) -> int:
-    """Returns the total price of `usage` in minor units, rounded half up once.
+    """Returns the total price of `usage` in minor units. Only the total is rounded, half up.
 
     `lines` may be in any order. The sum of `length_meters` is the request's length. The result may
     exceed the range of a u128.

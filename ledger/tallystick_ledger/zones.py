@@ -28,7 +28,8 @@ _FEBRUARY: Final = 11  # months after March
 
 @dataclass(frozen=True, slots=True)
 class ZoneTable:
-    """A time zone's UTC offsets, negative west of Greenwich, in [`from_ns`, `horizon_ns`).
+    """A time zone's UTC offsets for the period [`from_ns`, `horizon_ns`). Offsets are negative west
+    of Greenwich.
 
     `transitions` are (time, new offset) pairs in ascending order.
     """
@@ -99,5 +100,7 @@ def first_of_next_month(day: int) -> int:
 
 
 def _first_of_month(month: int) -> int:
-    """Returns the day of the year on which a month starts, counting from March as 0."""
+    """Returns the day of the year on which a month starts, in a year that begins with March (month
+    0).
+    """
     return (153 * month + 2) // 5

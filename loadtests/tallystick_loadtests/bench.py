@@ -119,7 +119,9 @@ def bench(
 
 
 def _best(settings: Settings, directory: Path, count: int, screen: Screen) -> Report:
-    """Runs the benchmark `count` times and returns the best run, or one that lost data."""
+    """Runs the benchmark `count` times and returns the best report. If a run loses data, returns
+    that run's report immediately.
+    """
     best: Report | None = None
     for number in range(1, count + 1):
         place = directory if count == 1 else directory / f"run-{number}"

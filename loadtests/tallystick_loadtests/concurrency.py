@@ -76,7 +76,9 @@ class Outcome:
 
     @property
     def is_good(self) -> bool:
-        """Whether at least 98 % of the budget was used, with exact billing and no overrun."""
+        """Whether at least 98 % of the budget was spent, none was overspent, and the tokens charged
+        equal those delivered.
+        """
         enough = self.spent * 100 >= self.budget * LEAST_USED_PERCENT
         return enough and not self.overspent and self.spent == self.delivered
 
@@ -90,7 +92,7 @@ class Parties:
 
 
 class Work:
-    """A budget and a shuffled list of response lengths from the Azure trace."""
+    """A budget and a shuffled list of response lengths from Azure's LLM request trace."""
 
     def __init__(self, seed: int, streams: int) -> None:
         generator = random.Random(seed)  # noqa: S311 - not a secret
@@ -184,7 +186,9 @@ async def set_up(directory: Path) -> Parties:
 
 
 async def spend(parties: Parties, work: Work, *, is_extended: bool) -> Outcome:
-    """Spends a fresh budget with p95-sized holds if `is_extended`, else worst-case ones."""
+    """Spends a new budget. Holds are sized at the p95 response length if `is_extended`, and
+    otherwise for the worst case.
+    """
     till = (await parties.client.accounts.open(parties.unit)).id
     shop = (await parties.client.accounts.open(parties.unit, signer=parties.payee)).id
     await parties.client.units.issue(parties.unit, till, work.budget)
@@ -198,7 +202,9 @@ async def spend(parties: Parties, work: Work, *, is_extended: bool) -> Outcome:
 
 
 async def campaign(directory: Path, seeds: int, streams: int, table: Table) -> bool:
-    """Runs all strategies for each seed and returns whether the p95 runs all passed."""
+    """Runs every hold sizing strategy for each seed, and returns whether all runs with p95-sized
+    holds passed.
+    """
     parties = await set_up(directory)
     is_good = True
     async with parties.client:

@@ -294,7 +294,7 @@ class Traffic:
         return Draft(self.genesis.ledger_id, signer, LIFETIME_S, machine)
 
     def _add(self, signer: Signer, *records: Record) -> bytes:
-        """Queues an envelope and returns the id that its first record derives."""
+        """Queues an envelope and returns the id of the object that its first record creates."""
         draft = self._draft(signer)
         for record in records:
             draft.add(record)
@@ -334,7 +334,9 @@ def measure(records: int, days: int = DAYS) -> Flatness:
 
 
 def is_flat(parts: list[Part]) -> bool:
-    """Returns whether the state grew by at most 1 % after the 90-day correction window."""
+    """Returns whether the state grew by at most 1 % after the first 90 days, the period in which
+    payments can be refunded.
+    """
     settled = [part for part in parts if part.log_days * DAY_NS > CORRECTION_WINDOW_NS]
     if len(settled) < 2:
         return False

@@ -58,7 +58,8 @@ app = typer.Typer(add_completion=False)
 
 @dataclass(frozen=True, slots=True)
 class Part:
-    """The measurements of the growth test's phase `what`, with `per_s` in completed records.
+    """The measurements of one phase of the growth test. `what` names the phase, and `per_s` is
+    completed records per second.
 
     The pause is between two responses. `node_mib` is the largest node's memory and `disk_gib` node
     1's disk use, at the end of the phase.

@@ -66,7 +66,7 @@ class WrongHistoryError(BenchError):
 
 @dataclass(frozen=True, slots=True)
 class Timing:
-    """The latencies of one history query, run `ROUNDS` times, and the records it returned.
+    """The latencies of `ROUNDS` runs of one history query, and the records that it returned.
 
     The median and the maximum exclude the first run.
     """
@@ -79,7 +79,7 @@ class Timing:
 
 @dataclass(frozen=True, slots=True)
 class Figures:
-    """The results of the history benchmark, with `pages` by query name.
+    """The results of the history benchmark. `pages` has the timings, keyed by query name.
 
     `account_records` are the busy account's, and `ledger_records` all transfers. `walk_s` reads the
     whole history in pages of 1,000. `rebuild_s` is a node's startup without an index, including log

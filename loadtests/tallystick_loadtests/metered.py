@@ -1,4 +1,4 @@
-"""Generates the messages of the vouchers, holds and usage profiles.
+"""Generates the messages for the `vouchers`, `holds` and `usage` benchmark profiles.
 
 | message | contents |
 |---|---|
@@ -42,7 +42,8 @@ _HOLD_LIFE_NS: Final = 3_600_000_000_000
 
 
 def voucher_messages(number: int, population: Population) -> list[bytes]:
-    """Returns message `number` of the vouchers profile: one payee's full envelope.
+    """Returns message `number` of the `vouchers` benchmark: a full envelope of vouchers for one
+    payee.
 
     Messages must be sent in order of `number`, starting at 0. `population` must have channels.
     """
@@ -101,7 +102,7 @@ def hold_messages(seed: int, population: Population) -> list[bytes]:
 
 
 def usage_messages(seed: int, population: Population) -> list[bytes]:
-    """Returns one full envelope of METER records with token counts from the trace.
+    """Returns one full envelope of METER records, with token counts from Azure's LLM trace.
 
     Raises:
         ValueError: The population has no rate cards.

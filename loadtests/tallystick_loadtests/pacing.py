@@ -69,7 +69,8 @@ class Pacer:
         return time.perf_counter() - self.started_s
 
     async def next(self) -> tuple[int, float] | None:
-        """Waits until the next message is due, and returns its index and its latency's start time.
+        """Waits until the next message is due. Returns its index and the time from which its
+        latency is measured.
 
         Returns None at the end.
         """

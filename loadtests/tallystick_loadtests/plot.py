@@ -1,4 +1,4 @@
-"""Plots latency against throughput for a rate sweep."""
+"""Plots latency against throughput for a series of runs at increasing rates."""
 
 from pathlib import Path
 from typing import Any

@@ -37,7 +37,7 @@ class Profile(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Shape:
-    """The population, message size and concurrency of a profile.
+    """A benchmark profile's numbers of principals and accounts, message size and concurrency.
 
     Attributes:
         parties: Number of principals. All pay, except the last `PAYEES` in the vouchers, holds and

@@ -20,7 +20,7 @@ class Screen:
 
     @contextmanager
     def phase(self, name: str) -> Iterator[None]:
-        """Prints `name` with the elapsed time when the block completes."""
+        """Prints `name` and the elapsed time when the `with` block completes."""
         started_s = time.perf_counter()
         yield
         self.say(f"{name}: {time.perf_counter() - started_s:.1f} s")
@@ -40,7 +40,7 @@ class Screen:
 
     @contextmanager
     def clock(self, name: str, seconds: float) -> Iterator[None]:
-        """Shows a bar that fills over `seconds` while the block runs."""
+        """Shows a progress bar that fills over `seconds` while the `with` block runs."""
         over = threading.Event()
         with Progress(
             TextColumn(f"{name:<10}"),

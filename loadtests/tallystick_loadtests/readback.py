@@ -23,7 +23,9 @@ ROCKS_DIRECTORY = "rocks"
 
 @dataclass(frozen=True, slots=True)
 class Acknowledged:
-    """The acknowledged envelopes: pre-signed ones by header digest, the SDK's by id."""
+    """The acknowledged envelopes, identified by header digest if pre-signed, or by id if sent
+    through the SDK.
+    """
 
     digests: list[bytes] = field(default_factory=list)
     ids: list[EnvelopeId] = field(default_factory=list)

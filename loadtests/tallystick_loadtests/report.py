@@ -22,7 +22,8 @@ Phases = dict[str, dict[str, dict[str, float]]]
 
 @dataclass(frozen=True, slots=True)
 class OpenLoop:
-    """The offered transfers per second of an open-loop run, `reached` if at most 1 % were late.
+    """The target rate of an open-loop run, in transfers per second. `reached` is true if at most 1
+    % of the messages were late.
 
     `late` counts due messages not yet sent when the period ended. The latencies of `unsent` ones
     are missing.

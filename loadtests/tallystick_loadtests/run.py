@@ -23,7 +23,9 @@ def run(settings: Settings, directory: Path, screen: Screen) -> Report:
 
 
 def better(report: Report, best: Report | None) -> bool:
-    """Returns whether `report` beats `best`: by p50 for `lone`, otherwise by throughput."""
+    """Returns whether `report` beats `best`: on median latency for the `lone` profile, and on
+    throughput for the others.
+    """
     if best is None:
         return True
     if report.profile == Profile.LONE:

@@ -112,7 +112,8 @@ class Settings:
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """The raw results of one timed measurement. For `phases`, see phases.py.
+    """The raw results of one timed measurement. `phases` has each node's latency statistics per
+    processing phase (see phases.py).
 
     `arrears` is None for a closed loop. `raw` is the outcome without the SDK, for `lone` only.
     """
@@ -151,7 +152,8 @@ class Session:
         *,
         funds: int = FUNDS,
     ) -> Iterator[Self]:
-        """Starts and populates a cluster for a profile, and stops it after the block.
+        """Starts a cluster with a benchmark profile's test data, and stops it when the `with` block
+        exits.
 
         `directory` must not contain a cluster yet. `funds` is each account's initial balance.
 

@@ -36,7 +36,7 @@ def populate(layout: ClusterLayout, *, parties: int, accounts_each: int) -> Plan
 
 
 def submit_plan(layout: ClusterLayout, plan: Plan) -> None:
-    """Submits a plan's envelopes, group by group.
+    """Submits the envelopes that create a benchmark's test data, one group at a time.
 
     Raises:
         SetupFailedError: A record was rejected, or the cluster is unreachable.

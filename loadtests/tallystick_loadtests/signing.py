@@ -81,7 +81,7 @@ class Signers:
 
 @contextmanager
 def _signals_blocked() -> Iterator[None]:
-    """Blocks interrupt signals, so that workers started in the block never get them.
+    """Blocks interrupt signals, so that workers started inside the `with` block never get them.
 
     A terminal signals the whole process group, and a pool that loses a worker never shuts down.
     """

@@ -23,7 +23,7 @@ SHARES: Final = (0.1, 0.25, 0.4, 0.55, 0.7, 0.8, 0.9, 1.0, 1.1)
 
 @dataclass(frozen=True, slots=True)
 class Point:
-    """The throughput, latency and CPU time by process at one offered rate of transfers.
+    """The throughput, latency and per-process CPU time at one offered rate of transfers.
 
     `offered_per_s` is None for the closed loop, and `reached` if it was sustained. Latency is per
     message, from the scheduled send time.
@@ -38,7 +38,8 @@ class Point:
 
 @dataclass(frozen=True, slots=True)
 class Sweep:
-    """The results of a sweep, in ascending order of rates derived from the `closed` loop.
+    """The results of runs at increasing rates. The rates are derived from the maximum throughput,
+    which the closed-loop run `closed` measures.
 
     `seconds` is per step. `lost` counts acknowledged envelopes not found on disk.
     """

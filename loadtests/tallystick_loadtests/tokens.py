@@ -18,7 +18,8 @@ SECONDS_PER_DAY: Final = 86_400
 
 @dataclass(frozen=True, slots=True)
 class Tokens:
-    """A rate of settled requests expressed as tokens per day, at the trace's mean request size.
+    """A rate of paid LLM requests, converted to tokens per day using the mean request size in
+    Azure's LLM trace.
 
     `ratio` is `tokens_per_day` divided by `NATIONAL_TOKENS_PER_DAY`.
     """
@@ -34,7 +35,9 @@ def mean_request_tokens() -> float:
 
 
 def tokens_of(requests_per_s: float) -> Tokens:
-    """Converts requests per second to tokens per day, using the trace's mean request."""
+    """Converts requests per second to tokens per day, using the mean request size in Azure's LLM
+    trace.
+    """
     mean = mean_request_tokens()
     per_day = requests_per_s * mean * SECONDS_PER_DAY
     return Tokens(

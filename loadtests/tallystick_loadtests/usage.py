@@ -77,7 +77,7 @@ def rounded_mib(process: psutil.Process) -> float:
 
 
 def directory_bytes(directory: Path) -> int:
-    """Returns the disk space that a directory uses, excluding the reserve file."""
+    """Returns the disk space that a directory uses, excluding the file that only reserves space."""
     total = 0
     for path in directory.rglob("*"):
         if path.name == RESERVE_FILE:

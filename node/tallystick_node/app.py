@@ -524,7 +524,7 @@ class Node:
             )
 
     def _on_applied(self, index: int, term: int, applied: Applied | None) -> None:
-        """Notifies the reads, the write pipeline and the replica of an applied entry."""
+        """Notifies the read path, the write pipeline and the replica that an entry was applied."""
         if applied is None:
             self.reads.applied(index, 0, 0)
         else:

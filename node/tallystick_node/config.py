@@ -251,7 +251,7 @@ class NodeConfig(BaseSettings):
         return config
 
     def membership(self, genesis: Genesis, rows: bytes = b"") -> Membership:
-        """Returns the membership in `rows`, with missing addresses from the settings.
+        """Returns the membership in `rows`, filling in missing addresses from the settings.
 
         Args:
             genesis: The ledger's genesis.

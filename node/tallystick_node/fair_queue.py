@@ -1,4 +1,4 @@
-"""Fair queuing, and per-connection quotas and reputation.
+"""Fair queuing, per-connection quotas, and tracking of connections that send bad signatures.
 
 Anyone can connect and claim a victim's key. A message is therefore charged to its *connection*
 until its signature is verified, and only then to its *signer*. Both are scheduled fairly:
@@ -155,7 +155,9 @@ def host_of(connection: str) -> str:
 
 
 class Room:
-    """A capacity that connections and hosts share by dynamic thresholds."""
+    """A capacity shared by connections and hosts, each of which may hold at most as much as is
+    still free.
+    """
 
     def __init__(self, size: int, most_of_one: int) -> None:
         self._size = size
@@ -245,7 +247,9 @@ class ConnectionTable:
     # -- reputation ------------------------------------------------------------------------------
 
     def standing(self, connection: str) -> Standing:
-        """Returns the connection's reputation. Old strikes expire."""
+        """Returns the connection's reputation. Old invalid signatures no longer count against
+        it.
+        """
         if not connection:
             return Standing.KNOWN
         record = self._records.get(connection)

@@ -1,1 +1,1 @@
-"""Internals shared by the clients and their method groups."""
+"""Internals shared by the clients and their method groups, such as `client.accounts`."""

@@ -1,4 +1,4 @@
-"""Reads rate cards and hold terms from the ledger.
+"""Reads rate cards and the pricing terms of holds from the ledger.
 
 Published cards are immutable, so the client caches them (card_cache.py).
 """
@@ -35,7 +35,7 @@ class CardReader:
         *,
         stale: bool = False,
     ) -> list[CardRow | None]:
-        """Returns the rate cards' rows in order, with None for any the key cannot read."""
+        """Returns each rate card's state row in order, or None where the key cannot read it."""
         rows: list[CardRow | None] = []
         options = ledger_pb2.ReadOptions(stale=stale)
         for part in id_parts(cards):
@@ -177,7 +177,7 @@ class CardReader:
     async def hold_with_terms(
         self, hold: HoldId, reader: Signer | None, deadline_s: float | None
     ) -> tuple[HoldRow, TermsRow | None]:
-        """Reads a hold and its terms through a quorum, or raises LookupError."""
+        """Reads a hold and its pricing terms with a quorum read, or raises LookupError."""
         ((row, terms),) = await self.holds_with_terms([hold], reader, deadline_s)
         if row is None:
             raise LookupError(f"hold {hold.hex()} not found, or not visible to this key")

@@ -91,7 +91,7 @@ class ClientCore:
         )
 
     def __init_subclass__(cls, **more: object) -> None:
-        """Registers the method groups that the subclass declares."""
+        """Registers the method groups, such as `accounts`, that the subclass declares."""
         super().__init_subclass__(**more)
         cls._groups = cls._groups | groups_of(cls)
 
@@ -190,7 +190,7 @@ class ClientCore:
         return self.signer.principal
 
     def now_ns(self) -> int:
-        """Returns the time used to date new envelopes, in Unix nanoseconds.
+        """Returns the current time for new envelopes' timestamps, in Unix nanoseconds.
 
         This is the local clock, or ledger time if a majority of nodes report that it is ahead.
         """

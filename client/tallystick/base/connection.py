@@ -120,7 +120,8 @@ class Connection:
         )
 
     def _enter_loop(self) -> None:
-        """Binds the connection to the running event loop, resetting it if that changed.
+        """Binds the connection to the running event loop, and resets the connection if the loop has
+        changed.
 
         Raises:
             ConfigurationError: The previous loop is still running, or gRPC cannot run in this
@@ -148,12 +149,14 @@ class Connection:
         return Submitter(self.pool, self._witnesses.judge, self.ledger_time, self.attempt_timeout_s)
 
     def _ledger_now_ns(self) -> int:
-        """Returns local time, or confirmed ledger time if that is slightly ahead."""
+        """Returns local time, or the ledger's confirmed log time if the ledger is slightly
+        ahead.
+        """
         now_ns, agreed_ns = self.environment.now_ns(), self._witnesses.time_ns
         return agreed_ns if now_ns < agreed_ns < now_ns + limits.MAX_AHEAD_NS else now_ns
 
     def time_in(self, seconds: float) -> TimestampNs:
-        """Returns the estimated ledger time `seconds` from now, in Unix nanoseconds."""
+        """Returns the estimated log time `seconds` from now, in Unix nanoseconds."""
         return TimestampNs(self._ledger_now_ns() + int(seconds * _NS_PER_S))
 
     def within_s(self, deadline_s: float | None) -> float:
@@ -184,7 +187,7 @@ class Connection:
         return await self.reader.ask(method, request, *self.asking(signer, deadline_s, principal))
 
     def whose(self, principal: Party | None, signer: Signer | SigningKey | None) -> PrincipalId:
-        """Resolves `principal`, defaulting to the signer's principal.
+        """Returns the ID of `principal`, or by default the ID of the signer's principal.
 
         Raises:
             ConfigurationError: Neither a principal nor a signer is available.
@@ -229,7 +232,7 @@ class Connection:
         principal: PrincipalId | None,
         signer: Signer | None = None,
     ) -> Stored:
-        """Returns an envelope as `Stored`, with its signer's principal if known.
+        """Wraps a signed envelope in a `Stored` object, with its signer's principal if known.
 
         Raises:
             InvalidArgument: The bytes are not an envelope for this ledger.
@@ -313,7 +316,9 @@ class Connection:
         return made, await self.send_draft(draft, time.left_s, atomic=atomic)
 
     def _is_behind(self, valid_until_ns: int) -> bool:
-        """Whether `valid_until_ns` has passed in ledger time but not on the local clock."""
+        """Whether the local clock lags, so that `valid_until_ns` has passed on the ledger but not
+        locally.
+        """
         return self.environment.now_ns() <= valid_until_ns < self._ledger_now_ns()
 
     async def send_draft(
@@ -324,7 +329,7 @@ class Connection:
         return await self._checked(receipt, draft)
 
     async def _checked(self, receipt: Receipt, draft: Draft) -> Receipt:
-        """Updates ledger time from a receipt, and raises if a record was rejected."""
+        """Updates the client's log time from a receipt, and raises if a record was rejected."""
         if self._witnesses.is_news(receipt.timestamp_ns):
             await self._witnesses.note_time(receipt.timestamp_ns)
         error = receipt.error() if receipt.result_bytes else None

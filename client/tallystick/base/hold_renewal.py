@@ -28,7 +28,7 @@ class RenewableHold(Protocol):
 
     @property
     def is_open(self) -> bool:
-        """Whether this process has not yet closed the hold."""
+        """Whether the hold is open, meaning that this process has not closed it."""
 
     @property
     def life_s(self) -> float:
@@ -72,7 +72,7 @@ class HoldRenewer:
             self._timer = None
 
     def look(self) -> None:
-        """Starts a renewal or capture if one is due, or else resets the timer."""
+        """Starts renewing or capturing the hold if it expires soon, or else resets the timer."""
         self._timer = None
         if not self._hold.is_open:
             return

@@ -30,7 +30,9 @@ class Group(Generic[_Kind]):
     def __init__(
         self, kind: Callable[..., _Kind], twin: "Callable[[Connection], object] | None" = None
     ) -> None:
-        """Declares a method group. For a blocking group, `twin` is the async group it wraps."""
+        """Declares a method group. A blocking group passes the async group that it wraps as
+        `twin`.
+        """
         self._kind = kind
         self._twin = twin
         self.name = ""
@@ -45,21 +47,25 @@ class Group(Generic[_Kind]):
         self.name = name
 
     def __get__(self, client: object, owner: type | None = None) -> _Kind:
-        """Returns the group's class-level stand-in, for introspection."""
+        """Returns a placeholder that represents the method group on the client class, for
+        introspection.
+        """
         return cast("_Kind", self._shown)
 
     def make(self, connection: "Connection") -> _Kind:
         return self._kind(connection if self._twin is None else self._twin(connection))
 
     def is_of(self, client: object) -> bool:
-        """Whether the client's class has this group and has not overridden it."""
+        """Whether the client's class has this method group and has not overridden it."""
         return getattr(type(client), self.name) is self._shown
 
 
 def grouped(
     method: Callable[Concatenate[_Kind, _P], _T],
 ) -> Callable[Concatenate[HasGroups, _P], _T]:
-    """Returns a client method that delegates to a method of one of its groups."""
+    """Returns a client method that calls `method` on its method group, such as
+    `client.payments`.
+    """
     group = method.__qualname__.partition(".")[0].removeprefix("Blocking").lower()
 
     @wraps(method)
@@ -90,7 +96,7 @@ def groups_of(client: type) -> "dict[str, Group[object]]":
 
 
 def replaced_methods(client: type) -> list[tuple[str, str, str]]:
-    """Returns `(group, method, alias)` for each alias that a subclass overrides."""
+    """Returns `(group, method, alias)` for each legacy method alias that a subclass overrides."""
     return [
         (*each.of_group, name)
         for base in client.__mro__

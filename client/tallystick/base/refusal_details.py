@@ -46,7 +46,7 @@ def explain(error: RecordRefused, draft: Draft, ids: NamedIds, cards: CardCache)
 
 
 def in_unit(amount: int, record: Record | Raw, ids: NamedIds, cards: CardCache) -> str:
-    """Formats an amount in the record's unit, or returns "" if that is unknown.
+    """Formats an amount in the record's unit, or returns "" if the unit is unknown.
 
     The unit comes from the record's accounts, or from the quote or rate card that prices it.
     """

@@ -39,7 +39,7 @@ class Encodable(Protocol):
         """The number of random bytes that `encode` needs."""
 
     def encode(self, nonce: bytes, /) -> bytes:
-        """Returns the encoded record and its CONT records."""
+        """Returns the encoded record, followed by its continuation (CONT) records."""
 
 
 class Draft:
@@ -191,7 +191,7 @@ def unsigned_fast_path(
 
 
 def build(make: Callable[_P, _R], *args: _P.args, **kwargs: _P.kwargs) -> _R:
-    """Calls `make`, converting any ledger validation error to `InvalidArgument`.
+    """Calls the factory `make`, converting any ledger validation error to `InvalidArgument`.
 
     Raises:
         InvalidArgument: The record is invalid, and nothing was sent. `code` is the result code that

@@ -1,4 +1,4 @@
-"""Signed and unsigned envelopes, and their packing into messages.
+"""Signed and unsigned envelopes, and how they are packed into Submit messages.
 
 To survive a crash while waiting for a response, save `Stored.envelope` before sending it. You can
 pass it to `AsyncClient.submit` again from any process at any time. It takes effect at most once.
@@ -80,7 +80,7 @@ class Stored:
 
 @dataclass(slots=True, eq=False)
 class Unsigned:
-    """An envelope whose signing is deferred so that it can be batched.
+    """An envelope that is signed later, in one batch with other envelopes.
 
     `wanted` holds the key and the content to sign. After signing, its records are dropped and
     `signed` holds the encoded envelope. `size_bytes` is the signed size, `record_count` includes
@@ -157,7 +157,9 @@ class EarlySigning:
                 self._begun.append((some, self._thread.begin(wanted).finish))
 
     def finish(self) -> None:
-        """Stores the envelopes signed so far, leaving the rest and any errors to `sign`."""
+        """Stores the envelopes signed so far. `sign` later signs the others and raises any
+        errors.
+        """
         begun, self._begun, self._next = self._begun, [], []
         for some, finish in begun:
             with suppress(ValueError):
@@ -166,7 +168,9 @@ class EarlySigning:
 
 
 def is_broken(envelope: bytes) -> bool:
-    """Whether every node would reject the envelope, regardless of time and state."""
+    """Whether the envelope is invalid, so that every node would reject it at any time and in any
+    state.
+    """
     # Imported lazily: it loads every record kind, and is needed only after a rejection.
     from tallystick_ledger.encoding.validation import check_envelope  # noqa: PLC0415
 

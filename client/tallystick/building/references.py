@@ -47,7 +47,7 @@ def reference_number(reference: int | str) -> int:
 def resolve_idempotency_key(
     key: _Reference | None, reference: _Reference, unique: bool
 ) -> tuple[_Reference, bool]:
-    """Returns the `(reference, unique)` pair for an optional idempotency key.
+    """Converts an optional idempotency key to a record's `reference` and `unique` fields.
 
     An idempotency key is stored as a unique reference.
 

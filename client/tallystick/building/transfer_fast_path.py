@@ -31,7 +31,7 @@ class FastPathTransfer(bytes):
 def fast_path_transfer(
     debit: object, credit: object, amount: object, reference: object, unique: object
 ) -> FastPathTransfer | None:
-    """Encodes a transfer on the fast path, or returns None if it does not qualify."""
+    """Encodes a simple transfer on the fast path, or returns None if it needs the general path."""
     if (
         type(debit) is bytes
         and type(credit) is bytes

@@ -173,7 +173,7 @@ def load(name: str) -> "Command":
 
 
 def _with_options(command: Callable[..., None]) -> Callable[..., None]:
-    """Expands a command's leading dataclass parameter into one option per field."""
+    """Replaces a command's first parameter, a dataclass, with one CLI option per field."""
     signature = inspect.signature(command, eval_str=True)
     own = list(signature.parameters.values())
     if not own or not is_dataclass(own[0].annotation):

@@ -158,7 +158,9 @@ class RemoteAddressBook:
                 self._require_consistent(name, new, other)
 
     def _require_consistent(self, name: str, new: Introduction, other: str) -> None:
-        """Raises InvalidArgument if `new` conflicts with the introduction `other`."""
+        """Raises InvalidArgument if the introduction `new` conflicts with the introduction
+        `other`.
+        """
         old, ledger_name = self.get(other), _ledger_of(other)
         if old.ledger_id != new.ledger_id:
             if ledger_name == _ledger_of(name):

@@ -28,7 +28,8 @@ async def first_confirmed(
     fits: Callable[[HistoryRecord], bool],
     signer: Signer | SigningKey | None,
 ) -> HistoryRecord | None:
-    """Returns the newest matching record, or the oldest if `wanted.since_ns` is set.
+    """Returns the newest matching record that two nodes agree on, or the oldest if
+    `wanted.since_ns` is set.
 
     Raises:
         ConnectionFailed: No two nodes agree.

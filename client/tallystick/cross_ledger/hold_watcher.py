@@ -30,7 +30,8 @@ _ENDS: Final = frozenset({Cause.CAPTURE, Cause.RELEASE, Cause.EXPIRY})
 
 
 class _Watch:
-    """The state of one history subscription: closed holds and their waiters.
+    """The state of one subscription to account history: the holds seen to close, and the tasks
+    waiting for them.
 
     Every hold that closes from sequence number `since` onward is in `ended` or has yet to arrive.
     """
@@ -69,7 +70,9 @@ class HoldWatcher:
     async def confirmed(
         self, payment: BegunPayment, signer: Signer | SigningKey | None
     ) -> HistoryRecord | None:
-        """Returns the record that closed a hold, confirmed by two nodes, or None if open."""
+        """Returns the record that closed a hold, confirmed by two nodes, or None if the hold is
+        still open.
+        """
         wanted = replace(_wanted(payment), since_ns=payment.timestamp_ns)
         return await first_confirmed(
             self._connection,
@@ -82,7 +85,9 @@ class HoldWatcher:
     async def _search(
         self, payment: BegunPayment, signer: Signer | SigningKey | None
     ) -> HistoryRecord | int:
-        """Returns the record that closed the hold, or else the next sequence number."""
+        """Returns the record that closed the hold or, if there is none yet, the sequence number to
+        continue from.
+        """
         wanted, token = replace(_wanted(payment), since_ns=payment.timestamp_ns), b""
         while True:
             page = await self._history.page(

@@ -74,7 +74,9 @@ class Introduction:
 
     @property
     def fingerprint(self) -> str:
-        """A short hash of the key, ledger, account and unit, to confirm with the owner."""
+        """A short hash of the key, ledger, account and unit, which users compare with the account's
+        owner to verify the introduction.
+        """
         named = (self.key, self.ledger_id, self.account, self.unit, bytes([self.exponent]))
         digest = hashlib.sha256(b"".join((FORMAT.encode(), *named, self.symbol.encode()))).digest()
         return digest[:_FINGERPRINT_BYTES].hex("-", 2)

@@ -95,7 +95,9 @@ class RouteOffer:
         return self.converted(amount) + self.fee_of(amount)
 
     def amount_for(self, price: int) -> int:
-        """Returns the largest amount that `price` buys, ignoring `least` and `most`."""
+        """Returns the largest amount that can be delivered for `price`, ignoring the offer's
+        minimum and maximum.
+        """
         converted = max(0, price - self.fee) * _MILLION // (_MILLION + self.fee_ppm)
         return converted * self.gets // self.pays
 

@@ -134,7 +134,9 @@ class Outcomes:
     async def _capture(
         self, payment: BegunPayment, sequence: int, signer: Signer | SigningKey | None
     ) -> SignedReceipt:
-        """Returns a signed receipt for the capture, from all nodes or else a majority."""
+        """Returns a receipt for the hold's capture, signed by all nodes if possible, or else by a
+        majority.
+        """
         found = None
         async with self._turns:
             if self.loop.time() - self._node_missed_s > limits.SILENT_AGENT_S:
@@ -160,7 +162,7 @@ class Outcomes:
         return await self.agents.receipt(agent, payee, sequence, payment.hold)
 
     def _parties(self, payment: BegunPayment) -> tuple[Introduction, Introduction]:
-        """Returns the introductions of the relayer and of a payee on the target ledger."""
+        """Returns the introductions of the relayer and of a payee on the destination ledger."""
         if payment.route is not None:
             return self._known.get(payment.route.agent), self._known.get(payment.route.payee)
         agents, payees = self._known.agents().values(), self._known.one_of_each_ledger().values()

@@ -79,7 +79,7 @@ class BegunPayment:
     route: Route | None = None
 
     def taking(self, reference: int | str) -> ReferenceTaken:
-        """Returns the error for reusing this payment's reference in a different payment."""
+        """Returns the error to raise when a different payment reuses this payment's reference."""
         return ReferenceTaken(
             f"Reference {reference} was already used for a different payee or amount, in the "
             f"payment with hold {self.hold.hex()}.",

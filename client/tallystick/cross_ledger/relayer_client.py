@@ -29,7 +29,9 @@ _SHOWN_CHARACTERS: Final = 200
 
 @dataclass(frozen=True, slots=True)
 class _Response:
-    """A relayer's cached offers, or the reason it gave none, in event loop time."""
+    """A relayer's cached offers, or the reason that it gave none. Times use the event loop's
+    clock.
+    """
 
     offers: list[RouteOffer] | str
     at_s: float
@@ -63,7 +65,7 @@ class RelayerClient:
         return (await asyncio.shield(self._asking[key])).offers
 
     def forget_offers(self) -> None:
-        """Clears the cached offers, but keeps the cached failures."""
+        """Clears the cached offers, but keeps the cached errors of relayers that gave no offers."""
         self._heard = {key: each for key, each in self._heard.items() if not _has_offers(each)}
 
     async def _ask(self, agent: Introduction) -> _Response:

@@ -63,7 +63,7 @@ class RouteRequest:
 
 
 def order(route: Route) -> tuple[int, int, int, float]:
-    """Returns a sort key that ranks routes by amount, price, speed and hold time."""
+    """Returns a sort key that ranks routes by amount, price, speed and hold duration."""
     return -route.amount, route.price, route.arrival_ms, route.held_s
 
 

@@ -1,4 +1,4 @@
-"""The base exception, and the errors that do not come from ledger result codes."""
+"""The base exception, and the errors that do not come from the ledger's result codes."""
 
 from typing import ClassVar, Final
 
@@ -64,7 +64,7 @@ class InvalidArgument(TallystickError, ValueError):  # noqa: N818 - a public nam
 
 
 class InvalidVoucher(InvalidArgument):
-    """Local verification found that the channel's key did not sign the voucher."""
+    """The voucher failed local verification: it is not signed by the channel's key."""
 
     code = Code.BAD_VOUCHER.name
     default_advice = Code.BAD_VOUCHER.advice

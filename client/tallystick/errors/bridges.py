@@ -40,7 +40,8 @@ class ReferenceTaken(TallystickError):  # noqa: N818 - a public name
 
 
 class PaymentError(TallystickError):
-    """Funds were reserved for a cross-ledger payment, but delivery is not proven.
+    """Base class for errors in which a cross-ledger payment's funds were reserved but delivery is
+    not proven.
 
     Attributes:
         hold: The payment's hold. Check again with `client.bridges.outcome(error.hold,

@@ -65,7 +65,7 @@ def _pip(*arguments: str) -> str:
 
 
 def _absent_packages(extra: str) -> list[str]:
-    """Returns the requirements of an extra that are not installed."""
+    """Returns the packages that an optional extra requires but that are not installed."""
     absent = []
     for requirement in _requirements():
         found = _REQUIREMENT.fullmatch(requirement)

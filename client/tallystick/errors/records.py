@@ -28,7 +28,7 @@ class ChannelNotFound(NotFound, codes="CHANNEL_NOT_FOUND"):
 
 
 class CardNotFound(NotFound, codes="CARD_NOT_FOUND"):
-    """No published rate card, and no draft of the signer's, has this ID."""
+    """The ID matches neither a published rate card nor one of the signer's draft cards."""
 
 
 class NameNotFound(NotFound, codes="NAME_NOT_FOUND"):
@@ -52,11 +52,11 @@ class ReferenceUsed(AlreadyExists, codes="REFERENCE_USED"):
 
 
 class CitedNotFound(NotFound, codes="CITED_NOT_FOUND"):
-    """The cited sequence number is not that of a payment to or from the signer."""
+    """The sequence number that the record refers to is not a payment to or from the signer."""
 
 
 class DisputeNotFound(NotFound, codes="DISPUTE_NOT_FOUND"):
-    """The signer has no dispute about the cited record."""
+    """The signer has no dispute about the payment that the record refers to."""
 
 
 class MandateNotFound(NotFound, codes="MANDATE_NOT_FOUND"):
@@ -64,7 +64,9 @@ class MandateNotFound(NotFound, codes="MANDATE_NOT_FOUND"):
 
 
 class QuoteNotFound(NotFound, codes="QUOTE_NOT_FOUND"):
-    """The quote was not attached, and the payer has not redeemed it before."""
+    """The quote is not attached to the record, and the ledger does not know it from an earlier use
+    by the payer.
+    """
 
 
 class ClaimNotFound(NotFound, codes="CLAIM_NOT_FOUND"):
@@ -76,11 +78,11 @@ class GrantNotFound(NotFound, codes="GRANT_NOT_FOUND"):
 
 
 class ListNotFound(NotFound, codes="LIST_NOT_FOUND"):
-    """The list does not exist."""
+    """The list of providers, models or regions for a grant does not exist."""
 
 
 class RelationNotFound(NotFound, codes="RELATION_NOT_FOUND"):
-    """The signer has not declared a relation between the two principals."""
+    """The signer has not declared the two principals to be related parties."""
 
 
 class FundsRefused(RecordRefused, codes="AMOUNT_OVERFLOW"):
@@ -109,11 +111,13 @@ class FundsHeld(FundsRefused, codes="FUNDS_HELD"):
 
 
 class CreditInUse(FundsRefused, codes="CREDIT_IN_USE"):
-    """The credit limit cannot be lowered below the credit in use."""
+    """The credit limit cannot be lowered below the amount by which the account is already
+    overdrawn.
+    """
 
 
 class MakerCannotPay(FundsRefused, codes="MAKER_CANNOT_PAY"):
-    """The exchange quote's maker has insufficient funds or reached a spending limit."""
+    """The signer of the exchange quote has insufficient funds or has reached a spending limit."""
 
     retryable = True
 
@@ -125,7 +129,9 @@ class KeyRefused(
 
 
 class RecoveryRefused(RecordRefused, codes="RECOVERY_PENDING RECOVERY_NOT_FOUND"):
-    """A key recovery is already pending, or there is none to veto."""
+    """A key recovery cannot start because one is pending, or cannot be vetoed because none is
+    pending.
+    """
 
 
 class AccountRefused(
@@ -163,7 +169,9 @@ class CorrectionRefused(RecordRefused):
 
 
 class CorrectionExceeds(CorrectionRefused, codes="CORRECTION_EXCEEDS"):
-    """The payment's corrections would add up to more than the payment itself."""
+    """The refunds and other corrections of a payment would add up to more than the payment
+    itself.
+    """
 
 
 class CorrectionTooLate(CorrectionRefused, codes="CORRECTION_TOO_LATE"):
@@ -171,7 +179,9 @@ class CorrectionTooLate(CorrectionRefused, codes="CORRECTION_TOO_LATE"):
 
 
 class CitationsFull(CorrectionRefused, codes="CITATIONS_FULL"):
-    """The block reached its limit of cited records. Retry in a later block."""
+    """The block already has the maximum number of records that refer to earlier payments, such as
+    refunds. Retry later.
+    """
 
     retryable = True
 
@@ -183,7 +193,9 @@ class RepriceRefused(CorrectionRefused, codes="CITED_NOT_PRICED PRICE_NOT_LOWER"
 class DisputeRefused(
     CorrectionRefused, codes="DISPUTE_OPEN DISPUTE_ANSWERED DISPUTE_LAPSED ANSWER_EXCEEDS"
 ):
-    """A dispute is already open, answered or lapsed, or the answer exceeds its amount."""
+    """The dispute is already open, answered or expired, or the refund in the answer exceeds the
+    disputed amount.
+    """
 
 
 class ClaimRefused(RecordRefused, codes="CLAIM_ENDED CLAIM_EXCEEDS"):
@@ -191,7 +203,7 @@ class ClaimRefused(RecordRefused, codes="CLAIM_ENDED CLAIM_EXCEEDS"):
 
 
 class ClaimOpen(ClaimRefused, HoldRefused, codes="CLAIM_OPEN"):
-    """The payee has an open claim against the account, which blocks new holds.
+    """The account cannot place new holds because it owes the payee an unpaid claim.
 
     The claim must be paid or waived first.
     """
@@ -237,11 +249,13 @@ class CardRefused(
     codes="CARD_STATE LINE_COUNT_MISMATCH LINES_ROOT_MISMATCH LINES_OVERLAP NOTICE_TOO_SHORT "
     "NOT_PROVIDER CARD_NOT_EFFECTIVE",
 ):
-    """The rate card's state, lines or effective time does not allow this operation."""
+    """The rate card's state, price lines or start time do not allow this operation."""
 
 
 class PriceRefused(RecordRefused, codes="PRICE_NOT_AGREED PRICE_MISMATCH"):
-    """The terms do not allow this usage, or its price differs from the stated amount."""
+    """The pricing terms do not allow this usage, or the usage's price differs from the amount in
+    the record.
+    """
 
 
 class NotPriced(PriceRefused, codes="UNPRICED"):
@@ -256,7 +270,9 @@ class NettingRefused(
     codes="UNIT_DEFERRED UNIT_NOT_DEFERRED NOT_A_MEMBER WINDOW_STATE POSITIONS_MISMATCH "
     "MEMBER_CAN_PAY MEMBER_FAILED SETTLEMENT_TAKEN NOT_ADMITTED NETTING_FULL",
 ):
-    """The state of the netting unit, window or member does not allow this operation."""
+    """The state of the deferred unit, its netting window or the member does not allow this
+    operation.
+    """
 
 
 class GrantRefused(RecordRefused, codes="NOT_SPONSOR GRANT_ENDED DOUBLE_SUBSIDY SELF_DECLARED"):
@@ -276,11 +292,15 @@ class LimitWidened(LimitRefused, codes="LIMIT_WIDENED"):
 
 
 class ZoneRefused(LimitRefused, codes="ZONE_HORIZON ZONE_NOT_FOUND ZONE_STATE"):
-    """The time zone is not found, its table ends too early, or its version is wrong."""
+    """The time zone is not found, its table of UTC offsets ends too early, or its version is
+    wrong.
+    """
 
 
 class DelegationInvalid(LimitRefused, codes="DELEGATION_INVALID"):
-    """The delegation would form a cycle or give a key more than four ancestors."""
+    """The key delegation would form a cycle, or put more than four levels of parent keys above a
+    key.
+    """
 
 
 class LimitExceeded(RecordRefused, codes="LIMIT_EXCEEDED"):

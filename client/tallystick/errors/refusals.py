@@ -164,7 +164,9 @@ class RecordRefused(TallystickError):  # noqa: N818 - a public name
         self.say(refusal.meaning, is_alone=receipt.record_count == 1)
 
     def say(self, reason: str, *, is_alone: bool) -> None:
-        """Sets the message, prefixed with the record's index unless `is_alone` is true."""
+        """Sets the error message, prefixed with the record's index unless it is the only record
+        (`is_alone`).
+        """
         self.reason = reason
         self.details = reason if is_alone else f"Record {self.index}: {reason}"
         self.message = self.summary or self.details
@@ -172,7 +174,9 @@ class RecordRefused(TallystickError):  # noqa: N818 - a public name
 
 
 def record_refused(code: Code, index: int, detail: int, receipt: Receipt) -> RecordRefused:
-    """Returns the `RecordRefused` subclass instance for a result code."""
+    """Returns the exception for a record's result code, as an instance of the matching
+    `RecordRefused` subclass.
+    """
     kind = BY_CODE.get(code, RecordRefused)
     return (kind if issubclass(kind, RecordRefused) else RecordRefused)(
         code, index, detail, receipt
@@ -230,7 +234,9 @@ class InvalidEnvelope(Refused):
 
 
 def refused(code: Code, envelope_id: bytes = b"", *, message: str = "") -> Refused:
-    """Returns the `Refused` subclass instance for a rejection code."""
+    """Returns the exception for an envelope's rejection code, as an instance of the matching
+    `Refused` subclass.
+    """
     kind = BY_CODE.get(code, InvalidEnvelope)
     return (kind if issubclass(kind, Refused) else InvalidEnvelope)(
         code, envelope_id, message=message

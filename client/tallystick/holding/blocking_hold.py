@@ -56,12 +56,14 @@ class BlockingHold(Blocking[Hold]):
 
     @property
     def is_open(self) -> bool:
-        """Whether this process has not yet closed the hold. It may still have expired."""
+        """True until this process closes the hold, even if the hold has expired."""
         return self._twin.is_open
 
     @property
     def observed(self) -> int:
-        """The observed cost that closing the hold will capture, up to the maximum."""
+        """The cost reported so far, capped at the hold's maximum. Closing the hold captures this
+        amount.
+        """
         return self._twin.observed
 
     @property

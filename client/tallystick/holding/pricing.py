@@ -12,7 +12,7 @@ from tallystick_ledger.state_rows import TermsRow
 
 @dataclass(frozen=True, slots=True)
 class HoldPricing:
-    """The rate card or quote, and the terms, that price a hold's usage.
+    """What determines the price of a hold's usage: a rate card or quote, and the hold's terms.
 
     Attributes:
         card: The ID of the rate card or quote. Zero for a quote that this process does not have.
@@ -35,7 +35,7 @@ class HoldPricing:
     quote: SignedQuote | None = None
 
     def permits(self, served: ServedUsage) -> bool:
-        """Whether the terms allow the tier and region of this usage."""
+        """Whether the hold's pricing terms allow the service tier and region of the given usage."""
         none = (NameId(NO_ID),)
         return served.tier in (self.tiers or none) and served.region in (self.regions or none)
 
@@ -54,7 +54,9 @@ class Priced:
 
 
 def mandated(terms: CardTerms | None, mandate: MandateId) -> CardTerms:
-    """Returns `terms` with `mandate` set, or raises InvalidArgument if it is None."""
+    """Returns the pricing terms with `mandate` set, or raises InvalidArgument if there are no
+    terms.
+    """
     if terms is None:
         raise InvalidArgument(
             "A hold under a mandate requires pricing terms.", advice="Pass terms=..."

@@ -151,7 +151,9 @@ class Hold:
         self._upkeep = HoldRenewer(self, self._connection.finisher)
 
     def sized_by(self, sizing: Sizing, ceiling: int) -> None:
-        """Sets the strategy that grows the hold, and the maximum that it may grow to."""
+        """Sets the sizing strategy that increases the hold, and the largest amount that the hold
+        may reach.
+        """
         self._sizing, self._ceiling = sizing, ceiling
 
     def captured_before(self, amount: int) -> None:
@@ -181,7 +183,9 @@ class Hold:
 
     @property
     def observed(self) -> int:
-        """The observed cost that closing the hold will capture, up to the maximum."""
+        """The cost reported so far, capped at the hold's maximum. Closing the hold captures this
+        amount.
+        """
         return self._observed
 
     @property
@@ -191,7 +195,7 @@ class Hold:
 
     @property
     def is_open(self) -> bool:
-        """Whether this process has not yet closed the hold. It may still have expired."""
+        """True until this process closes the hold, even if the hold has expired."""
         return self._is_open
 
     @property
@@ -297,7 +301,9 @@ class Hold:
             raise self._exhausted(self._observed) from self._refusal
 
     async def _price(self, tariff: HoldPricing) -> _Bill:
-        """Prices the latest observed usage, and stores the bill if the hold covers it."""
+        """Prices the latest observed usage and, if the hold covers the cost, stores it for
+        capture.
+        """
         reading = self._reading
         if reading is None:
             raise InvalidArgument("Cannot price the hold: no usage has been observed.")
@@ -321,7 +327,9 @@ class Hold:
         return bill
 
     def _take(self, bill: _Bill, tariff: HoldPricing) -> bool:
-        """Stores the bill for capture, or returns False if the hold cannot cover it."""
+        """Stores the priced usage for a later capture, or returns False if the hold cannot cover
+        the cost.
+        """
         if bill.amount > self.maximum + tariff.debt_limit and not self._is_capped:
             return False
         self._bill = bill
@@ -349,7 +357,9 @@ class Hold:
             self._refusal = error
 
     def _owe(self) -> None:
-        """Ensures that observed usage is captured even if the block never exits."""
+        """Ensures that observed usage is captured even if the hold's `with` statement never
+        exits.
+        """
         if self._payee is not None:
             self._connection.finisher.owes(self)
             self._upkeep.note_use()
@@ -522,7 +532,9 @@ class Hold:
 
 
 class Reservation:
-    """A pending hold. Await it, or use it in `async with` to close it automatically."""
+    """A hold that has not been placed yet. Await it to place it, or use `async with` to also close
+    it automatically.
+    """
 
     def __init__(
         self,

@@ -35,13 +35,19 @@ class Sizing(Protocol):
     """A strategy for a hold's initial amount and later increases, in minor units."""
 
     def first(self, payee: AccountId, ceiling: int) -> int:
-        """Returns the initial amount, from 1 to `ceiling`, the request's worst-case cost."""
+        """Returns a hold's initial amount, between 1 and `ceiling`. `ceiling` is the request's
+        worst-case cost.
+        """
 
     def smaller(self, refused: int) -> int:
-        """Returns a smaller amount to try after `refused` was rejected, or 0 to give up."""
+        """Returns a smaller amount to try after a hold of `refused` was rejected, or 0 to give
+        up.
+        """
 
     def more(self, observed: int, pinned: int, ceiling: int) -> int:
-        """Returns the amount to add before `observed` exceeds `pinned`, or 0 for none."""
+        """Returns how much to add to the hold before the cost so far (`observed`) exceeds the
+        reserved amount (`pinned`), or 0.
+        """
 
     def learn(self, payee: AccountId, amount: int) -> None:
         """Records the final cost of a completed request."""
@@ -68,7 +74,7 @@ class PastCaptures:
         self._past: OrderedDict[tuple[AccountId, str], _Past] = OrderedDict()
 
     def add(self, payee: AccountId, label: str, amount: int) -> None:
-        """Records a captured amount, dropping the oldest if the window is full."""
+        """Records a captured amount, dropping the oldest one if the history is full."""
         past = self._past.setdefault((payee, label), _Past())
         self._past.move_to_end((payee, label))
         past.add(amount, self._window)
@@ -172,19 +178,25 @@ class RollingP95:
         self._min_samples = max(1, min_samples)
 
     def first(self, payee: AccountId, ceiling: int) -> int:
-        """Returns the percentile of past costs, or `ceiling` if there are too few samples."""
+        """Returns the 95th percentile of past costs, or the worst-case cost `ceiling` if there are
+        too few samples.
+        """
         if self._past.count(payee, self._label) < self._min_samples:
             return ceiling
         usual = self._past.percentile(payee, self._label, self._percent)
         return min(ceiling, max(1, usual))
 
     def smaller(self, refused: int) -> int:
-        """Returns half of `refused` but at least one slice, or 0 to give up."""
+        """Returns half of the rejected amount, but at least one increment (the slice size), or 0 to
+        give up.
+        """
         least = self._slice_size or 1
         return max(least, refused // 2) if refused > least else 0
 
     def more(self, observed: int, pinned: int, ceiling: int) -> int:
-        """Returns the whole slices needed to stay ahead of `observed`, up to `ceiling`."""
+        """Returns how much to add to the hold, in fixed increments, to stay above the cost so far
+        without exceeding `ceiling`.
+        """
         size = self._slice_size or max(1, ceiling // DEFAULT_SLICE_PARTS)
         ahead = size // 4 if self._ahead is None else self._ahead
         missing = min(observed + ahead, ceiling) - pinned

@@ -44,7 +44,7 @@ class Signers:
 
     @property
     def default(self) -> Signer:
-        """The default signer, honoring a client subclass's override.
+        """The default signer, or the signer that a client subclass chooses instead.
 
         Raises:
             ConfigurationError: The client has no signer.
@@ -86,13 +86,17 @@ class Signers:
         return self.get(Signer(signer, principal, "operator"))
 
     def operator_of(self, public_key: PublicKey) -> PrincipalId | None:
-        """Returns the principal of a genesis operator's key, or None for other keys."""
+        """Returns the principal of a key that the genesis lists as an operator's, or None for other
+        keys.
+        """
         if public_key not in self._operators:
             return None
         return operator_principal(self._ledger_id, self._operators.index(public_key))
 
     def replace(self, old: Signer, key: SigningKey) -> None:
-        """Switches the default signer to `key` if it currently uses the key of `old`."""
+        """Switches the default signer to `key` if the default signer currently has the same key as
+        `old`.
+        """
         if self._default is not None and old.public_key == self._default.public_key:
             self._default = self.get(Signer(key, old.principal, old.name))
 

@@ -34,7 +34,7 @@ _ANYONE: Final = PrincipalId(NO_ID)
 
 @dataclass(frozen=True, slots=True)
 class ExchangeQuote(SignedOffer[SignedExchange]):
-    """A maker's signed offer to exchange one unit for another at a fixed rate.
+    """A market maker's signed offer to exchange one unit for another at a fixed rate.
 
     The constructor validates the fields, but not the signature.
 
@@ -48,7 +48,7 @@ class ExchangeQuote(SignedOffer[SignedExchange]):
     _SIGNED = SignedExchange
 
     def output_of(self, amount: int) -> int:
-        """Returns what the taker receives for `amount`, rounded down as the ledger does.
+        """Returns the amount received in exchange for `amount`, rounded down as the ledger does.
 
         Raises:
             InvalidArgument: The result would be zero.
@@ -79,7 +79,8 @@ def make_exchange_quote(
     not_after_ns: TimestampNs | None = None,
     environment: Environment = MACHINE,
 ) -> ExchangeQuote:
-    """Creates and signs an offer to pay `give` for each `take`. Nothing is sent.
+    """Creates and signs an offer to pay `give` in one unit for every `take` received in another.
+    Nothing is sent.
 
     Args:
         maker: The maker's SPEND or OWNER key. Payouts count against its spending limits.

@@ -110,7 +110,9 @@ class Card:
         return tuple(line for line in self.lines if line.model == model)
 
     def documented_parts(self, model: str) -> tuple[PriceLine, ...]:
-        """Returns SAME_AS lines for meters that are billed as part of another by default."""
+        """Returns alias (SAME_AS) price lines for a model's meters that are billed at their parent
+        meter's price by default.
+        """
         own = self.lines_of(model)
         found = []
         for tier in sorted({line.tier for line in own}):
@@ -163,7 +165,8 @@ class Card:
         return UnpricedReason.NOT_NOW if is_known else UnpricedReason.NO_LINE
 
     def _falls_back_to_parent(self, meter: Meter, served: Served) -> bool:
-        """Returns whether a meter with no price line is billed at its parent's price.
+        """Returns whether a meter with no price line is billed at the price of the broader meter
+        that it is part of.
 
         Does not apply if the catalog's price was unparsable, nor to the input of speech models,
         which price each input type separately.
@@ -206,12 +209,12 @@ class Card:
 
 
 def _wholes(model: str) -> Mapping[Meter, Meter]:
-    """Maps each meter to the meter that it is billed as by default for this model."""
+    """Maps each meter to its parent meter, whose price applies to it by default for this model."""
     return _OF_SPEECH if SPEAKS.search(model) else DOCUMENTED
 
 
 def overlap(lines: Iterable[PriceLine]) -> tuple[PriceLine, PriceLine] | None:
-    """Returns two lines that price the same usage at the same time, or None."""
+    """Returns two price lines that conflict by pricing the same usage at the same time, or None."""
     seen: dict[tuple[_Key, int], list[PriceLine]] = {}
     for line in lines:
         group = seen.setdefault((line.key, line.above), [])

@@ -37,7 +37,7 @@ class Found:
 
 @dataclass(frozen=True, slots=True)
 class Offer:
-    """The charge for a usage with one provider and model."""
+    """What a given usage costs with one provider and model."""
 
     provider: str
     model: str
@@ -85,7 +85,7 @@ class PriceCatalog:
         return units[0] if units and "USD" not in units else "USD"
 
     def later(self, card: Card, models: Collection[str]) -> tuple[Card, ...]:
-        """Returns the provider's later cards that change the prices of `models`."""
+        """Returns the rate cards that follow `card` and change the prices of `models`."""
         found = []
         said = _said(card, models)
         for each in self.cards:  # each provider's cards are sorted by date
@@ -147,7 +147,9 @@ class PriceCatalog:
         region: str = "",
         unit: str = "USD",
     ) -> Iterator[Offer | Unpriced]:
-        """Prices a usage with every model, yielding an `Unpriced` error where that fails."""
+        """Yields what a usage costs with each model, or an `Unpriced` error for a model that cannot
+        price it.
+        """
         for provider in self.providers:
             try:
                 card = self.card(provider, at_ns, unit)

@@ -80,7 +80,9 @@ def meter_of(what: str) -> Meter | None:
 
 @dataclass(frozen=True, slots=True)
 class Alternative:
-    """One set of a model's prices, which applies from `from_ns` in the minutes of `week`."""
+    """One set of a model's prices, in effect from `from_ns` during the weekly time ranges in
+    `week`.
+    """
 
     prices: Mapping[str, Json]
     from_ns: int = 0
@@ -94,7 +96,7 @@ class ConditionUnreadable(ValueError):  # noqa: N818 - a public name
 
 
 def import_genai(data: bytes, policy: ImportPolicy | None = None) -> PriceCatalog:
-    """Parses an uncompressed genai-prices JSON file. By default, nothing is repaired or added.
+    """Parses an uncompressed genai-prices JSON file. By default, no prices are corrected or added.
 
     Raises:
         BookUnreadable: The data is not a genai-prices catalog.
@@ -183,7 +185,9 @@ class _Provider:
         return made
 
     def _drafts(self, entry: str, alternatives: list[Alternative], at_ns: int) -> Iterator[Draft]:
-        """Yields the prices in effect at `at_ns`. Later alternatives take precedence."""
+        """Yields a model's prices in effect at `at_ns`. If several sets of prices apply, the later
+        set wins.
+        """
         left = WHOLE_WEEK
         shares: list[WeekSet] = []
         for alternative in reversed(alternatives):
@@ -296,7 +300,9 @@ def _date_ns(value: Json) -> int:
 
 
 def _hours(start: Json, end: Json) -> WeekSet:
-    """Returns the minutes of the week in a daily time range, excluding its end."""
+    """Converts a daily time range, excluding its end, to the set of minutes of the week that it
+    covers.
+    """
     first, last = _minute(start), _minute(end)
     if first == last:
         return WeekSet()  # equal start and end mean an empty range, as in genai-prices itself

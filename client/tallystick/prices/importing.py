@@ -35,7 +35,7 @@ _REPAIRED: Final = {Repair.NOISE: Reason.NOISE, Repair.QUOTIENT: Reason.QUOTIENT
 
 @dataclass(frozen=True, slots=True)
 class ImportPolicy:
-    """The repairs and additions that a catalog import is allowed to make.
+    """The price corrections and additions that a catalog import is allowed to make.
 
     All are off by default, and every change is reported.
 
@@ -74,7 +74,9 @@ class Draft:
 
     @property
     def slot(self) -> tuple[str, Meter, str, str]:
-        """The unit, meter, tier and region, which all bands of one price share."""
+        """The unit, meter, tier and region, which identify a price across all its input-length
+        bands.
+        """
         return self.unit, self.meter, self.tier, self.region
 
 
@@ -91,7 +93,9 @@ class Reader:
         self.report.note(Action.REFUSED, reason, entry, what, literal)
 
     def refuses_currency(self, entry: str, *places: Json) -> bool:
-        """Rejects an entry and returns True if it names a currency other than USD."""
+        """If a catalog entry names a currency other than USD, rejects the entry and returns
+        True.
+        """
         for place in places:
             for key, value in place.items() if isinstance(place, Mapping) else ():
                 if key.lower() == "currency" and value and str(value).strip().upper() != "USD":
@@ -100,7 +104,8 @@ class Reader:
         return False
 
     def price(self, entry: str, what: str, value: Json, power: int) -> int | None:
-        """Returns `value` times 10**power as nano-units per million, or None if invalid.
+        """Returns `value` times 10**power as a price in nano-units (10**-9) per million metered
+        units, or None if invalid.
 
         `entry` and `what` name the entry and field for the report.
         """
@@ -156,7 +161,9 @@ class Reader:
         return {unit: lines for unit, lines in made.items() if lines}
 
     def _gaps_in(self, entry: str, lines: list[PriceLine]) -> list[PriceLine]:
-        """Returns placeholder lines for long-context bands that a token meter lacks."""
+        """Returns placeholder price lines for the long-context input ranges in which a token meter
+        has no price.
+        """
         bands: dict[PriceLine, set[int]] = {}
         for line in lines:
             if line.meter.group in TOKENS and line.same_as is None:
@@ -182,7 +189,8 @@ class Reader:
         return gaps
 
     def _without_repeated_parts(self, entry: str, drafts: list[Draft]) -> list[Draft]:
-        """Drops an unbanded price that only repeats its banded parent's base price.
+        """Drops a meter's flat price if it equals the base price of its parent meter, whose price
+        varies with input length.
 
         The API documents that both cost the same, so the parent's other bands should apply too.
         """
@@ -221,7 +229,7 @@ class Reader:
     def _without_incomplete_bands(
         self, entry: str, kept: list[Draft], lost: list[Draft]
     ) -> Iterator[Draft]:
-        """Drops a price if a higher band of the same meter was rejected."""
+        """Drops a price if the same meter's price for longer inputs was rejected."""
         for draft in kept:
             above = [d for d in lost if d.slot == draft.slot and d.above > draft.above]
             if any(draft.week & other.week for other in above):
@@ -257,7 +265,9 @@ class Reader:
         lines: list[PriceLine],
         own: set[tuple[str, Meter, str]],
     ) -> list[PriceLine]:
-        """Returns SAME_AS lines that bill unpriced meters at their parent's price."""
+        """Returns alias (SAME_AS) price lines that bill each unpriced meter at its parent meter's
+        price.
+        """
         added = []
         for tier in sorted({line.tier for line in lines}):
             priced = frozenset(line.meter for line in lines if line.tier == tier)
@@ -293,7 +303,8 @@ def doubt_of(draft: Draft) -> Reason | None:
 
 
 def nearest_priced(meter: Meter, priced: frozenset[Meter]) -> Meter | None:
-    """Returns a meter's nearest priced ancestor, or None if it is missing or ambiguous.
+    """Returns the nearest parent or higher meter that has a price, or None if there is none or the
+    choice is ambiguous.
 
     For example, cached audio has two parents. If both have a price, the choice is ambiguous.
     """

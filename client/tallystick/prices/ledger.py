@@ -90,7 +90,7 @@ class LedgerCard:
 
 
 def parts_of(card: Card, models: Iterable[str], limit: int) -> list[list[str]]:
-    """Splits models into groups whose lines each fit on a card of `limit` lines.
+    """Splits models into groups, so that each group's prices fit on a rate card of `limit` lines.
 
     Order is preserved. A model with more than `limit` lines gets a group of its own.
     """
@@ -146,7 +146,9 @@ def names_wanted(card: Card, models: Iterable[str]) -> list[tuple[NameKind, str]
 
 
 def _lines_for(card: Card, models: Iterable[str]) -> list[PriceLine]:
-    """Returns the lines of `models`, including their default SAME_AS lines."""
+    """Returns the price lines of `models`, including the default aliases (SAME_AS) that bill one
+    meter as another.
+    """
     wanted = frozenset(models)
     own = [line for line in card.lines if line.model in wanted]
     return own + [part for model in sorted(wanted) for part in card.documented_parts(model)]

@@ -31,7 +31,9 @@ STANDARD: Final = "standard"
 
 
 class LineFlag(IntFlag):
-    """Flags that mark a price line as free, an alias, or a wildcard."""
+    """Flags that mark a price line as free, as an alias for another meter's price, or as a
+    wildcard.
+    """
 
     NONE = 0
     FREE = 1

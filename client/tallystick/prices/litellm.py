@@ -60,7 +60,7 @@ Entry = Mapping[str, Json]
 
 
 def import_litellm(data: bytes, policy: ImportPolicy | None = None) -> PriceCatalog:
-    """Parses an uncompressed LiteLLM JSON file. By default, nothing is repaired or added.
+    """Parses an uncompressed LiteLLM JSON file. By default, no prices are corrected or added.
 
     Raises:
         BookUnreadable: The data is not a LiteLLM catalog.
@@ -202,7 +202,9 @@ class _Importer:
         yield _draft(what, literal, Field(Meter.WEB_SEARCH), price, 0)
 
     def _multiplied(self, name: str, entry: Entry, drafts: list[Draft]) -> list[Draft]:
-        """Returns the fast-tier and regional prices that an entry's multipliers define."""
+        """Returns the prices for the fast service tier and for regions, derived from a catalog
+        entry's multipliers.
+        """
         listed = entry.get("provider_specific_entry")
         factors = listed if isinstance(listed, Mapping) else {}
         made: list[Draft] = []
@@ -296,7 +298,9 @@ def _draft(what: str, value: Json, field: Field, price: int | None, above: int) 
 
 
 def _unread(blocks: list[Json], mode: str) -> Iterator[Draft]:
-    """Yields placeholders for a malformed block, so its base prices are rejected too."""
+    """Yields placeholder prices for a malformed group of price fields, so that the matching base
+    prices are rejected too.
+    """
     for block in blocks:
         for what, value in block.items() if isinstance(block, Mapping) else ():
             field = classify(what, mode) if is_price(what) else Reason.NO_METER

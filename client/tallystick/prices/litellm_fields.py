@@ -1,4 +1,4 @@
-"""Maps LiteLLM's price field names to meters, tiers and bands.
+"""Maps LiteLLM's price field names to meters, service tiers and input-length bands.
 
 The roughly 140 field names follow one grammar:
 
@@ -90,7 +90,7 @@ _PRICE_LIKE: Final = re.compile(r".*(?:cost|price|multiplier).*")
 
 @dataclass(frozen=True, slots=True)
 class Field:
-    """The meter, tier, band and unit that a LiteLLM price field refers to.
+    """The meter, service tier, input-length band and unit that a LiteLLM price field refers to.
 
     `above` is the input length threshold, in tokens.
     """

@@ -1,4 +1,4 @@
-"""Loads price catalogs from files, bytes or the bundled snapshots.
+"""Loads price catalogs from files, from bytes or from the copies bundled with the package.
 
 A file is JSON, optionally gzip-compressed, or a CSV or TOML price table. LiteLLM's format is a JSON
 object of models, and that of genai-prices is a list of providers. Decompression is size-limited to

@@ -46,7 +46,7 @@ class RuleUnreadable(ValueError):  # noqa: N818 - a public name
 
 @dataclass(frozen=True, slots=True)
 class Rule:
-    """A condition on a model name: a text match, or an and/or of the rules in `parts`.
+    """A condition on a model name: either a text match, or the AND or OR of the rules in `parts`.
 
     `kind` is `equals`, `starts_with`, `ends_with`, `contains`, `regex`, `or` or `and`. `text` is
     lowercase, except for a regex.
@@ -80,7 +80,9 @@ _LEAVES: Final[dict[str, Callable[[str, str], bool]]] = {
 
 @dataclass(frozen=True, slots=True)
 class ModelRules:
-    """One provider's rules, tried in order, and fallbacks, whose own fallbacks are not followed."""
+    """One provider's model matching rules, tried in order, and its fallback providers. Fallbacks of
+    fallbacks are not followed.
+    """
 
     models: tuple[tuple[Rule, str], ...]
     fallbacks: tuple[str, ...] = ()

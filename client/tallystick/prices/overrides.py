@@ -149,7 +149,9 @@ def apply_changes(lines: Lines, report: ImportReport) -> None:
 
 
 def _at_tier(lines: list[PriceLine], tier: str, report: ImportReport) -> Iterator[PriceLine]:
-    """Yields copies of the standard lines for `tier`, for models that lack that tier."""
+    """Yields copies of the standard tier's price lines, assigned to `tier`, for models that have no
+    prices in that tier.
+    """
     there = {line.model for line in lines if line.tier == tier}
     for model in sorted({line.model for line in lines} - there):
         report.note(Action.ADDED, Reason.SAME_TIER, model, tier)
@@ -161,7 +163,9 @@ def _at_tier(lines: list[PriceLine], tier: str, report: ImportReport) -> Iterato
 def _changed(
     lines: list[PriceLine], provider: str, change: Change
 ) -> Iterator[tuple[int, PriceLine]]:
-    """Yields the index and new value of each line that a change affects."""
+    """Yields the index and the replacement of each price line that an announced price change
+    affects.
+    """
     tiers = {
         (line.model, line.tier)
         for line in lines

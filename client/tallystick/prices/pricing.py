@@ -35,12 +35,14 @@ class Part:
 
     @property
     def billed(self) -> int:
-        """The billed quantity: the count, or the line's minimum if that is higher."""
+        """The billed quantity: the quantity used, or the price line's minimum quantity if that is
+        higher.
+        """
         return max(self.count, self.priced_by.at_least)
 
     @property
     def micro_nano(self) -> int:
-        """The exact cost, in millionths of a nano-unit."""
+        """The exact cost, in millionths of a nano-unit (10**-15 of the currency unit)."""
         return self.billed * self.priced_by.price
 
     def as_json(self) -> dict[str, str]:
@@ -75,17 +77,17 @@ class Charge:
 
     @property
     def micro_nano(self) -> int:
-        """The exact total, in millionths of a nano-unit."""
+        """The exact total, in millionths of a nano-unit (10**-15 of the currency unit)."""
         return sum(part.micro_nano for part in self.parts)
 
     @property
     def exact(self) -> Fraction:
-        """The exact total in nano-units, before rounding."""
+        """The exact total in nano-units (billionths of the currency unit), before rounding."""
         return Fraction(self.micro_nano, PRICE_UNITS)
 
     @property
     def amount_nano(self) -> int:
-        """The total in nano-units, rounded half up."""
+        """The total in nano-units (billionths of the currency unit), rounded half up."""
         return self.amount(9)
 
     def amount(self, exponent: int) -> int:
@@ -114,7 +116,7 @@ class Charge:
         }
 
     def exact_of(self, groups: Iterable[Group]) -> Fraction:
-        """Returns the exact cost of the meters in `groups`, in nano-units."""
+        """Returns the exact cost of the meters in `groups`, in billionths of the currency unit."""
         wanted = frozenset(groups)
         total = sum(part.micro_nano for part in self.parts if part.meter.group in wanted)
         return Fraction(total, PRICE_UNITS)

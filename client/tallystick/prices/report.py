@@ -71,7 +71,7 @@ class Reason(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Item:
-    """One decision that an import made about an entry or price.
+    """One decision of a catalog import, such as rejecting, changing or flagging an entry or price.
 
     Attributes:
         action: The action taken.

@@ -98,7 +98,9 @@ class Seller:
 
 @dataclass(frozen=True, slots=True)
 class _Label:
-    """The units stated in one place in a table, and how to report an error there."""
+    """The currency and scale (such as per 1M tokens) that one part of a price table states, and a
+    function that builds errors for that part.
+    """
 
     units: Units
     error: Callable[[str], SavedTextError]
@@ -121,7 +123,7 @@ class _Row:
 
 @dataclass(frozen=True, slots=True)
 class _Price:
-    """One price cell with the unit labels that apply to it, most general first."""
+    """One price cell with the currency and scale labels that apply to it, most general first."""
 
     row: _Row
     meter: Meter
@@ -131,7 +133,7 @@ class _Price:
 
 @dataclass(slots=True)
 class _Table:
-    """A parsed price table, before its units are resolved.
+    """A parsed price table, before its currency and scale (such as per 1M tokens) are determined.
 
     `has_commas` means it appears to use decimal commas. `labels` are titles, footnotes and
     comments.
@@ -197,7 +199,7 @@ def _prices(row: _Row, table: _Table) -> Iterator[_Price]:
 
 
 def _declared_scale(price: _Price) -> tuple[int, _Label] | None:
-    """Returns a price's declared scale and the label that declares it, or None."""
+    """Returns a price's scale (such as per 1K tokens) and the label that declares it, or None."""
     found: tuple[int, _Label] | None = None
     for label in price.labels:
         for scale in sorted(label.units.scales):
@@ -210,7 +212,9 @@ def _declared_scale(price: _Price) -> tuple[int, _Label] | None:
 
 
 def _check_scales(prices: Sequence[_Price]) -> None:
-    """Rejects a price with no stated scale if "per million" is not a safe default."""
+    """Rejects a price that does not say how many tokens it is for, unless "per million" is a safe
+    assumption.
+    """
     declared = [_declared_scale(price) for price in prices]
     unusual = next((each for each in declared if each and each[0] != MILLION), None)
     for price, found in zip(prices, declared, strict=True):
@@ -274,7 +278,7 @@ def _resolve_sign(possible: Currency, source: _Label, seller: Seller, *, is_chin
 
 
 def _draft(price: _Price, table: _Table, unit: str) -> Draft:
-    """Converts a price cell to nano-units per million tokens."""
+    """Converts a price cell to billionths of the currency unit per million tokens."""
     meter, number = price.meter, price.number
     cell, error = price.row.cells[meter], price.labels[-1].error
     if number.casefold() in _FREE:
@@ -304,7 +308,9 @@ def _is_missing(meter: Meter, cell: str) -> bool:
 
 
 def _unit_label(text: str, error: Callable[[str], SavedTextError]) -> _Label:
-    """Parses a unit column or key value, such as `usd`, `1K tokens` or `EUR/1M`."""
+    """Parses the currency or scale in a unit column or key, such as `usd`, `1K tokens` or
+    `EUR/1M`.
+    """
     is_one_token = re.fullmatch(r"(?i)1|(?:1 )?tokens?", text)
     units = label_units("per token" if is_one_token else text)
     symbol = units.rest.strip(" /").upper()
@@ -390,7 +396,9 @@ def _toml_row(text: str, model: str, values: Mapping[str, object]) -> _Row:
 
 
 def _toml_comments(text: str) -> Iterator[_Label]:
-    """Yields the units in TOML comments. Only comments at the top declare units."""
+    """Yields the currencies and scales in TOML comments. Only comments at the top of the file set
+    them for the table.
+    """
     is_top = True
     for number, line in enumerate(text.split("\n"), start=1):
         is_top = is_top and not re.match(r"\s*\[|[^#]*[{.]", line)

@@ -105,7 +105,8 @@ _FILLER: Final = re.compile(
 
 @dataclass(frozen=True, slots=True)
 class Units:
-    """The scales and currencies found in a piece of text, and the `rest` of it.
+    """The scales (such as per 1M tokens) and currencies found in a text, and the remaining text,
+    `rest`.
 
     A scale is the number of tokens per price, or 0 for a unit other than tokens. Mentioned units,
     unlike declared ones, may not apply to the prices.
@@ -119,7 +120,7 @@ class Units:
 
     @property
     def is_only_units(self) -> bool:
-        """Whether the text contains nothing but units and filler words."""
+        """Whether the text contains nothing but currencies, scales and filler words."""
         return not re.search(r"[^\W_]", without_filler(self.rest))
 
     def as_mentions(self) -> "Units":
@@ -134,7 +135,9 @@ def without_filler(text: str) -> str:
 
 
 def label_units(text: str) -> Units:
-    """Extracts the units from a heading or unit cell, treating all as declared."""
+    """Extracts the currencies and scales from a heading or unit cell, and treats all of them as
+    applying to the prices.
+    """
     text = re.sub(r"(?<=[a-z]{2})(?=[A-Z0-9])|(?<=[0-9][KM])(?=[A-Z][a-z])", " ", _normal(text))
     text = re.sub(r"(?<=[A-Z]{3})(?=[A-Z][a-z]{2})", " ", text)
     scales: set[int] = set()
@@ -152,7 +155,7 @@ def label_units(text: str) -> Units:
 
 
 def price_units(text: str) -> Units:
-    """Extracts the units from a price cell, leaving the number in `rest`."""
+    """Extracts the currency and scale from a price cell, leaving the number in `rest`."""
     text = text if re.search("[²³¹⁰-₟¼-¾]", text) else _normal(text)  # 1.5² is not 1.52
     suffix = re.search(r"/|每|\bper\b", text, re.IGNORECASE)
     scales: frozenset[int] = frozenset()
@@ -165,7 +168,9 @@ def price_units(text: str) -> Units:
 
 
 def title_units(text: str) -> Units:
-    """Extracts the declared and merely mentioned units from a title or comment."""
+    """Extracts the currencies and scales from a title or comment, separating those that apply to
+    the table from passing mentions.
+    """
     text = re.sub(r"(?:https?://|www\.)\S+", "", text)
     label = label_units(text)
     if label.is_only_units:
@@ -198,7 +203,9 @@ def title_units(text: str) -> Units:
 
 
 def note_units(text: str) -> Units:
-    """Extracts the units from a note, which declares them only if it has nothing else."""
+    """Extracts the currencies and scales from a note. They apply to the prices only if the note
+    contains nothing else.
+    """
     units = title_units(text)
     is_explicit = re.search(r"(?i)per|tok|[/每]", text) or not units.scales  # "1M" may be a size
     return units if units.is_only_units and is_explicit else units.as_mentions()
@@ -209,7 +216,9 @@ def _normal(text: str) -> str:
 
 
 def _scale_of(match: re.Match[str]) -> int | None:
-    """Returns a quantity's token count, 0 for other units, or None if not a scale."""
+    """Returns the token count in a phrase such as "per 1M tokens", 0 if the phrase counts something
+    else, or None if it is not a scale.
+    """
     digits, word = match["number"], match["multiplier"]
     is_rate = bool(match["per"] or match["suffix"])
     if match["text"] or match["other"]:
@@ -234,7 +243,9 @@ def _scale_of(match: re.Match[str]) -> int | None:
 
 
 def _is_declaration(match: re.Match[str], scale: int) -> bool:
-    """Returns whether a "per N" phrase in running text declares the table's scale."""
+    """Returns whether a "per N" phrase in a sentence states how many tokens the table's prices are
+    for.
+    """
     before, after = match.string[: match.start()], match.string[match.end() :]
     if not scale or _AMOUNT_BEFORE.search(before):  # "fine-tuning costs $0.008 per 1K tokens"
         return False

@@ -19,7 +19,7 @@ _COUNT: Final = re.compile(r"[0-9]{1,20}")
 
 @final
 class Usage:
-    """An immutable mapping from disjoint meters to the quantities used.
+    """An immutable mapping from meters to the quantities used. Nothing is counted under two meters.
 
     Args:
         counts: The quantity of each meter.
@@ -68,7 +68,9 @@ class Usage:
 
     @property
     def input_length(self) -> int:
-        """The total number of input tokens of all kinds, which selects the price band."""
+        """The total number of input tokens of all kinds, which determines whether long-context
+        prices apply.
+        """
         return sum(count for meter, count in self if meter.group is Group.INPUT_TOKENS)
 
     @property
@@ -77,7 +79,9 @@ class Usage:
         return self._lengths or (self.input_length,)
 
     def is_split_by(self, thresholds: Iterable[int]) -> bool:
-        """Returns whether a threshold lies between the shortest call and the total input."""
+        """Returns whether a long-context price threshold lies between the shortest model call's
+        input length and the request's total.
+        """
         return any(min(self.lengths) <= each < self.input_length for each in thresholds if each)
 
 

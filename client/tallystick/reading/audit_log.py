@@ -66,7 +66,7 @@ class OperatorAct:
 
 
 def decode_act(act: ledger_pb2.OperatorAct) -> OperatorAct:
-    """Converts an `OperatorAct` protobuf message.
+    """Decodes the protobuf message for an envelope that an operator signed.
 
     Raises:
         ProtocolError: The envelope is malformed.

@@ -39,7 +39,7 @@ class CardCache:
         return found
 
     def recent(self, card: CardId, model: NameId | None, now_ns: int) -> ListedCard | None:
-        """Returns a cached rate card only if its row was read recently."""
+        """Returns a cached rate card only if its state was read from the ledger recently."""
         found = self.get(card, model)
         is_recent = 0 <= now_ns - self._read_at_ns.get((card, model), 0) < limits.CARD_ROW_NS
         return found if is_recent else None
@@ -50,7 +50,7 @@ class CardCache:
         return None if key is None else self.recent(*key, now_ns)
 
     def sells(self, owner: PrincipalId, model: NameId | str, key: _Key) -> None:
-        """Records which rate card currently prices an owner's model."""
+        """Records which of a provider's rate cards currently prices a model."""
         if len(self._in_force) >= limits.MAX_CARDS_IN_FORCE:
             self._in_force.clear()
         self._in_force[owner, model] = key
@@ -61,7 +61,8 @@ class CardCache:
         )
 
     def of(self, row: CardRow, model: NameId | None) -> ListedCard | None:
-        """Returns a cached rate card with its row replaced by `row`, or None.
+        """Returns a cached rate card updated with the newer state `row`, or None if it is not
+        cached.
 
         Also returns None if the card was cached before its provider registered a name.
         """

@@ -1,4 +1,4 @@
-"""Confirms rejections and ledger time with other nodes instead of trusting one.
+"""Confirms rejections and log time with other nodes, instead of trusting a single node.
 
 A malicious node could withhold an envelope, report it as rejected, and commit it after the payer
 pays again. "Not paid" therefore requires two nodes. The client looks up the envelope's ID on
@@ -71,7 +71,9 @@ _KEY_OVER: Final = (Code.KEY_REVOKED, Code.KEY_EXPIRED)
 
 @dataclass(frozen=True, slots=True)
 class _Question:
-    """An envelope lookup, with its signing key and the expiry (0 if unknown)."""
+    """A query for an envelope's outcome, with the key that signs the query and the envelope's
+    expiry (0 if unknown).
+    """
 
     request: ledger_pb2.GetEnvelopeRequest
     key: SigningKey
@@ -79,7 +81,7 @@ class _Question:
 
 
 class Confirmer:
-    """Cross-checks rejections, reads and ledger time with other nodes.
+    """Cross-checks one node's rejections, read results and log time with other nodes.
 
     `time_ns` is the latest ledger time that a majority has confirmed, or 0.
     """
@@ -92,7 +94,9 @@ class Confirmer:
         clock_ns: Callable[[], int],
         attempt_timeout_s: float,
     ) -> None:
-        """Sends no request. `clock_ns` is the local clock, and `attempt_timeout_s` is per node."""
+        """Creates a confirmer without sending a request. `clock_ns` is the local clock, and
+        `attempt_timeout_s` is the timeout per node.
+        """
         self._pool = pool
         self._reader = reader
         self._signers = signers
@@ -103,12 +107,14 @@ class Confirmer:
         self.time_ns = 0
 
     def is_news(self, node_ns: int) -> bool:
-        """Whether a node's time is well ahead of both the local clock and ledger time."""
+        """Whether a node's time is well ahead of both the local clock and the last confirmed log
+        time.
+        """
         earliest_ns = node_ns - limits.CLOCKS_DIFFER_NS
         return earliest_ns > self._clock_ns() and earliest_ns > self.time_ns
 
     async def note_time(self, node_ns: int) -> None:
-        """Refreshes ledger time if a node's time is ahead and a refresh is due."""
+        """Refreshes the confirmed log time if a node reports a later time and a refresh is due."""
         now_s = asyncio.get_running_loop().time()
         if self.is_news(node_ns) and now_s - self._asked_time_s >= limits.ASK_TIME_EVERY_S:
             self._asked_time_s = now_s
@@ -207,7 +213,8 @@ class Confirmer:
         deadline_s: float,
         valid_until_ns: int = 0,
     ) -> EnvelopeInfo:
-        """Looks up an envelope, confirming any negative result with a second node.
+        """Looks up an envelope. If the result is negative, such as not found, confirms it with a
+        second node.
 
         `deadline_s` is a timeout. `valid_until_ns` is the envelope's expiry, if known.
 
@@ -244,7 +251,9 @@ class Confirmer:
             raise
 
     def _ahead(self, stored: Sendable) -> TooLate:
-        """Returns a retryable `TooLate` error for a local clock that is behind the ledger."""
+        """Returns a retryable `TooLate` error for an envelope that expired because the local clock
+        is behind log time.
+        """
         moment = datetime.fromtimestamp(self.time_ns // _NS_PER_S, UTC)
         error = TooLate(
             Code.TOO_LATE,
@@ -327,7 +336,8 @@ class Confirmer:
 
 
 def _explains(denied: AccessDenied, verdict: Verdict) -> bool:
-    """Whether a denied lookup justifies trusting the first node's result.
+    """Whether the first node's result can be trusted, given the reason that another node denied the
+    confirming lookup.
 
     It does if the key's scope cannot read envelopes, or if the key is revoked or expired, which
     also explains the rejection.

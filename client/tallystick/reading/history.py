@@ -156,7 +156,7 @@ class HistoryRecord:
         return decode(self.data + self.conts) if self.conts else decode_head(self.data)
 
     def is_made_by(self, principal: PrincipalId, ledger_id: LedgerId) -> bool:
-        """Whether `principal` created the object whose ID is in `made`."""
+        """Whether `principal` created the object whose ID is in this record's `made` field."""
         if self.envelope_id is None or self.envelope_sequence is None:
             return False
         index = self.sequence - self.envelope_sequence
@@ -252,7 +252,7 @@ def _records(
 
 
 def _conts_of(head: bytes, conts: bytes, start: int) -> bytes:
-    """Returns a record's CONT records, verified against the hash in its head.
+    """Returns a record's continuation (CONT) records, verified against the hash in the main record.
 
     Raises:
         ValueError: The hash does not match.

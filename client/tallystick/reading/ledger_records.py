@@ -29,7 +29,7 @@ _MAKING: Final = frozenset({Kind.RESERVE, Kind.MANDATE, Kind.CHANNEL, Kind.GRANT
 
 
 def records_of(content: bytes, row: bytes) -> tuple[SequenceNumber, list[HistoryRecord]]:
-    """Returns the sequence number that follows a block, and the block's records.
+    """Returns the first sequence number after a block, and the block's records.
 
     `content` is the encoded block and `row` its encoded results. The records' `made` is not set.
 
@@ -107,7 +107,7 @@ def _executed(
 
 
 def makers(records: list[HistoryRecord]) -> set[PublicKey]:
-    """Returns the keys that signed the records that created an object."""
+    """Returns the signing keys of the given records that created an object."""
     return {record.signer for record in records if record.signer and _makes(record)}
 
 

@@ -58,7 +58,7 @@ class RegisteredName:
 
 
 def providers_of(row: CardRow, names: Iterable[RegisteredName]) -> tuple[str, ...]:
-    """Returns a rate card's provider name, or several if it is ambiguous.
+    """Returns a rate card's provider name, or all candidate names if the provider is ambiguous.
 
     `names` are the owner's PROVIDER names and its meters that start with `SOLD_AS`. Other owners'
     names are ignored.
@@ -132,7 +132,9 @@ class ListedCard:
         return found[0]
 
     def priced_apart(self, lines: Iterable[PriceLineRow]) -> set[str]:
-        """Returns the names of the meters that have their own price in `lines`."""
+        """Returns the names of the meters that have their own price in `lines`, rather than another
+        meter's.
+        """
         return {self.text(line.meter) for line in lines if line.same_as == ANY_NAME}
 
     def served(
@@ -277,7 +279,9 @@ class ListedCard:
         *,
         optional: bool,
     ) -> NameId:
-        """Returns the ID in `known` whose name is `text`, or the wildcard if optional."""
+        """Returns the ID of the tier or region named `text` in `known`, or the wildcard ID if the
+        name is optional.
+        """
         found = [each for each in known if self.text(each) == text]
         if len(found) > 1:
             raise self._unpriced(model, text, UnpricedReason.AMBIGUOUS)

@@ -46,7 +46,9 @@ _NO_GENESIS: Final = (
 
 @dataclass(frozen=True, slots=True)
 class _Update:
-    """A verified membership history, with one node's unverified addresses and CAs."""
+    """A verified membership history, with the unverified addresses and CA certificates that one
+    node reported.
+    """
 
     file: MembersFile
     history: History
@@ -147,7 +149,9 @@ class MembershipTracker:
         )
 
     async def _visit(self, news: _Update) -> None:
-        """Verifies the addresses in an update by connecting, then applies and saves it."""
+        """Verifies the node addresses in a membership update by connecting to them, then applies
+        and saves the update.
+        """
         places = [(raft_id, each) for raft_id, few in _places(news).items() for each in few]
         heard = await asyncio.gather(*(self._meet(*place) for place in places))
         met = {place: each for place, each in zip(places, heard, strict=True) if each}

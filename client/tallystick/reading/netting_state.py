@@ -60,7 +60,7 @@ class NettingState:
 
     @property
     def waiting(self) -> WindowRow | None:
-        """The closed window that awaits settlement, or None."""
+        """The netting window that is closed but not yet settled, or None."""
         closed = (row for row in self.windows if row.status is WindowStatus.CLOSED)
         return next(closed, None)
 
@@ -114,6 +114,6 @@ def _u128(data: bytes) -> int:
 
 
 def position_of(positions: Sequence[Position], account: AccountId) -> Position:
-    """Returns an account's position, or a zero position if it has none."""
+    """Returns an account's netting position, or a zero position if it has none."""
     found = (position for position in positions if position.account == account)
     return next(found, Position(account, Amount(0), Amount(0)))

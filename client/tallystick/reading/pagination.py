@@ -12,7 +12,8 @@ _Item = TypeVar("_Item")
 
 
 class Paged(AsyncGenerator[_Item, None]):
-    """An async generator over the items of pages that also exposes the pages.
+    """An async generator that yields the items of a paginated result, and also gives access to
+    whole pages.
 
     Attributes:
         pages: The underlying pages. Iterate over either these or the items, not both.

@@ -142,7 +142,9 @@ class Reader:
         surroundings: Environment,
         attempt_timeout_s: float,
     ) -> None:
-        """Connections open on the first read. After `attempt_timeout_s`, another node is asked."""
+        """Creates a reader that connects on first use, and tries another node after
+        `attempt_timeout_s` without a response.
+        """
         self._pool = pool
         self._ledger_id = ledger_id
         self._environment = surroundings
@@ -223,7 +225,7 @@ class Reader:
     async def envelope(
         self, request: ledger_pb2.GetEnvelopeRequest, key: SigningKey, deadline_s: float
     ) -> EnvelopeInfo:
-        """Looks up an envelope on one node, without confirmation."""
+        """Looks up an envelope on one node, without confirming the result with a second node."""
         answer = await self.ask(GET_ENVELOPE, request, key, deadline_s)
         return decode_envelope(answer)
 
@@ -275,7 +277,9 @@ class Reader:
     async def _follow(
         self, node: Node, request: ledger_pb2.WatchRequest, key: SigningKey
     ) -> AsyncIterator[ledger_pb2.WatchResponse]:
-        """Yields one node's watch responses until the stream ends or goes silent."""
+        """Yields one node's responses to a history subscription, until the stream ends or goes
+        silent.
+        """
         sent = request.SerializeToString()
         call = node.follow(WATCH, sent, self._token(WATCH.path, sent, key))
         answers = aiter(call)
@@ -464,7 +468,7 @@ def id_parts(ids: Sequence[bytes], limit: int = limits.MAX_IDS_PER_READ) -> Iter
 
 
 def decode_rows(row_type: type[_Row], rows: bytes, count: int) -> list[_Row | None]:
-    """Decodes exactly `count` rows, with None for each all-zero row.
+    """Decodes exactly `count` state rows, with None for each missing (all-zero) row.
 
     Raises:
         ProtocolError: The data is not `count` valid rows of this type.
@@ -504,7 +508,7 @@ def decode_envelope(answer: ledger_pb2.GetEnvelopeResponse) -> EnvelopeInfo:
 
 
 def meaning(info: EnvelopeInfo, stored: Sendable) -> Receipt | TallystickError:
-    """Converts a conclusive lookup result to the receipt or error for `stored`."""
+    """Converts a conclusive envelope lookup to the receipt or error for the envelope `stored`."""
     outcome = info.receipt or info.refusal
     if outcome is None:
         return refused(Code.TOO_LATE, stored.envelope_id)

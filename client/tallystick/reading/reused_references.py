@@ -87,7 +87,9 @@ class Uses:
         self._found.setdefault(key, {}).setdefault(record.sequence, use)
 
     def repeated(self) -> list[RepeatedReference]:
-        """Returns the references that were used repeatedly, at least once as UNIQUE."""
+        """Returns the references that were used more than once, at least once as an idempotency
+        key.
+        """
         return [
             RepeatedReference(reference, tuple(uses[number] for number in sorted(uses)))
             for (_, _, reference), uses in self._found.items()

@@ -238,7 +238,9 @@ class Cards(Resource):
         signer: Signer | SigningKey | None,
         deadline_s: float | None,
     ) -> tuple[list[PrincipalId | None], tuple[str, ...]]:
-        """Resolves providers to principals (None for any), and returns unknown names too."""
+        """Resolves providers to their principals, or to `[None]` for any provider. Also returns the
+        names that were not found.
+        """
         if not providers:
             return [None], ()
         texts = [each for each in providers if isinstance(each, str)]
@@ -310,7 +312,9 @@ class Cards(Resource):
         is_whole = wanted.record_count + _RECORDS_A_LINE * len(lines) + 1 <= MAX_RECORDS
 
         def begin(draft: Draft) -> tuple[CardId, int]:
-            """Adds the card and as many lines as fit, and returns its ID and the line count."""
+            """Adds a rate card and as many price lines as fit to a draft envelope. Returns the
+            card's ID and the number of lines added.
+            """
             card, begins_ns = CardId(draft.next_id()), self._connection.time_in(effective_in_s)
             own = _of(card, lines)
             draft.add(replace(wanted, effective_from_ns=begins_ns, lines_root=_root(own)))
@@ -415,7 +419,9 @@ class Cards(Resource):
     async def _begun(
         self, wanted: Card, lines: Sequence[Price], signer: Signer | None, deadline_s: float | None
     ) -> tuple[CardId, int] | None:
-        """Finds a matching unfinished draft card, and returns its ID and its line count."""
+        """Finds a matching rate card whose publication was left unfinished, and returns its ID and
+        its number of price lines.
+        """
         signer = self._connection.signers.get(signer)
         rows = await self(owner=signer.principal, signer=signer, deadline_s=deadline_s)
         for row in rows:

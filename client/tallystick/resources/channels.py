@@ -92,7 +92,9 @@ class Redeemed:
 
     @property
     def ok(self) -> bool:
-        """Whether the voucher was paid, now or earlier, up to the channel's deposit."""
+        """Whether the voucher has been paid, by this or an earlier redemption, as far as the
+        channel's deposit allows.
+        """
         return self.result.ok
 
     @property
@@ -215,7 +217,8 @@ class Channels(Resource):
     async def redeem(
         self, voucher: Voucher, *, signer: Signer | None = None, deadline_s: float | None = None
     ) -> Receipt:
-        """Redeems a voucher for its total minus earlier redemptions, as the payee.
+        """Redeems a voucher as the payee, who receives the voucher's total minus what was already
+        redeemed.
 
         A voucher that exceeds the deposit is paid up to the deposit, and can be redeemed again
         after a top-up. Redeeming the same voucher twice pays only once.
@@ -245,7 +248,7 @@ class Channels(Resource):
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> list[Redeemed]:
-        """Redeems the highest voucher of each channel, in envelopes of up to 8,190.
+        """Redeems the highest voucher of each channel, in envelopes of up to 8,190 records.
 
         Call `verify` on every voucher first, because a forged one with a high total would displace
         the valid ones. A rejected voucher does not raise: check each `Redeemed`.
@@ -326,7 +329,8 @@ class Channels(Resource):
 
 
 def id_in(error: OutcomeUnknown, ledger_id: LedgerId, *, add_key: bool) -> ChannelId:
-    """Returns the ID of the channel that an envelope with an unknown outcome opens.
+    """Returns the ID of the channel that an envelope would open, for use when the envelope's
+    outcome is unknown.
 
     Args:
         error: The error from `channels.open`. Use `client.resolve(error)` to check whether the

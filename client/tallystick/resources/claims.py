@@ -1,4 +1,4 @@
-"""Claims, the debts left by holds with a debt limit: `client.claims`.
+"""Claims, the debts that arise when a hold allows charges beyond its amount: `client.claims`.
 
     terms = CardTerms(card, model, overrun=Overrun.DEBT, debt_limit=5_000)
     async with client.holds.reserve(mine, theirs, 4_000, terms=terms) as hold: ...
@@ -26,7 +26,7 @@ class Claims(
     read=(ClaimRow, GET_CLAIMS, ledger_pb2.GetClaimsRequest),
     lists="the claims that a principal owes or is owed, including recently closed ones",
 ):
-    """Lists, pays and waives claims, which are debts from charges beyond a hold."""
+    """Lists, pays and waives claims, the debts that arise when charges exceed a hold."""
 
     async def pay(
         self,

@@ -118,6 +118,8 @@ async def agreed(
 
 
 def _placed(answer: ledger_pb2.GetEnvelopeResponse) -> bytes:
-    """Serializes a lookup response without the field that varies between nodes."""
+    """Serializes a lookup response for comparison, without `next_sequence`, which varies between
+    nodes.
+    """
     answer.next_sequence = 0
     return answer.SerializeToString()

@@ -68,7 +68,7 @@ class Disputes(
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> Receipt:
-        """Answers a dispute by refunding all, part or none of it, as the payee.
+        """Answers a dispute as the payee, by refunding all, part or none of the disputed amount.
 
         Args:
             cited: The disputed payment's sequence number.

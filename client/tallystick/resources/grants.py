@@ -50,7 +50,7 @@ class GrantState:
 
     @classmethod
     def decode(cls, data: bytes) -> Self:
-        """Decodes a grant row followed by its account row.
+        """Decodes a grant's state row, followed by the row of the account that holds its funds.
 
         Raises:
             RowError: The data is invalid.
@@ -179,7 +179,7 @@ class Grants(
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> Receipt:
-        """Ends a grant and returns its unreserved funds to the pool.
+        """Ends a grant, and returns the funds that are not on hold to the account that funded it.
 
         Requires an OWNER key. Funds on hold can still be captured, and otherwise return when the
         hold closes.
@@ -230,7 +230,7 @@ class Grants(
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> Receipt:
-        """Declares that two principals are related, or withdraws the declaration.
+        """Declares that two principals are related parties, or withdraws the declaration.
 
         Grants that name the signer as registrar do not subsidize purchases between related
         principals. Existing holds are unaffected. Requires an OWNER key.

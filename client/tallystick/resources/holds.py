@@ -224,7 +224,8 @@ class Holds(Resource):
         record: Reserve,
         draft: Draft,
     ) -> tuple[HoldId, Reserve]:
-        """Adds the RESERVE to a draft, and returns the hold's ID and the final record.
+        """Adds a hold's RESERVE record to a draft, and returns the hold's ID and the record as
+        added.
 
         `life_s` is counted from when the draft is built.
         """

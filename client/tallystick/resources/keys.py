@@ -193,7 +193,8 @@ class Keys(Resource):
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> Receipt:
-        """Makes a SPEND key the child of another, whose limits then also apply to it.
+        """Makes a SPEND key the child of another key, so that the parent's spending limits also
+        apply to the child.
 
         Killing the parent also revokes the child. Requires an OWNER key, but a SPEND key can move
         its own descendants further down.
@@ -221,7 +222,7 @@ class Keys(Resource):
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> Receipt:
-        """Immediately revokes a SPEND key and all of its descendants.
+        """Immediately revokes a SPEND key and all keys delegated under it.
 
         Holds that these keys created stay open.
 

@@ -44,7 +44,8 @@ class LimitOf:
 
     @classmethod
     def key(cls, public_key: PublicKey | str) -> Self:
-        """Targets a SPEND key, its replacements by rotation, and its descendants.
+        """Applies the limit to a SPEND key, the keys that replace it by rotation, and the keys
+        delegated under it.
 
         For a METER key, the limit applies to refunds, except under rules version 1.
         """
@@ -52,17 +53,19 @@ class LimitOf:
 
     @classmethod
     def account(cls, account: AccountId | str) -> Self:
-        """Targets the spending from one account."""
+        """Applies the limit to the spending from one account."""
         return cls._of(LimitTarget.ACCOUNT, account)
 
     @classmethod
     def principal(cls, principal: PrincipalId | str) -> Self:
-        """Targets a principal's total spending in a unit."""
+        """Applies the limit to a principal's total spending in a unit."""
         return cls._of(LimitTarget.PRINCIPAL, principal)
 
     @classmethod
     def payee(cls, payer_account: AccountId | str, payee_account: AccountId | str) -> Self:
-        """Targets the amount that one payee may hold from one account. Use window HELD."""
+        """Applies the limit to the funds of one account that are on hold for one payee. The limit's
+        window must be HELD.
+        """
         return cls._of(LimitTarget.PAYEE, payer_account, payee_account)
 
     def resolve(self, ids: NamedIds) -> Self:

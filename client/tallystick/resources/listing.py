@@ -31,7 +31,8 @@ class Listing(Resource, Generic[_Item]):
         read: tuple[type[Any], ReadMethod[Any], Callable[..., Message]],
         lists: str,
     ) -> None:
-        """Gives the subclass its own `__call__`, with a matching docstring and type.
+        """Gives the subclass its own `__call__`, with a docstring and return type for the objects
+        that it lists.
 
         Args:
             read: The row type, the RPC that returns the rows, and its request type.

@@ -95,7 +95,9 @@ class Names(Resource):
         signer: Signer | SigningKey | None = None,
         deadline_s: float | None = None,
     ) -> list[RegisteredName]:
-        """Returns all owners' names of a kind that exactly match one of `texts`."""
+        """Returns the registered names of a kind that exactly match one of `texts`, whoever
+        registered them.
+        """
         if len(texts) > limits.MAX_NAMES_ASKED_ALONE:
             there = await self(kind, signer=signer, deadline_s=deadline_s)
             wanted = frozenset(texts)
@@ -115,7 +117,7 @@ class Names(Resource):
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> Created[NameId]:
-        """Registers a name, which records then refer to by ID.
+        """Registers a name, so that records can refer to it by ID.
 
         Names must not contain personal data.
 

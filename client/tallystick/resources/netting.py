@@ -36,7 +36,7 @@ class Netting(Resource):
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> Receipt | None:
-        """Allows an account to join a deferred unit, and sets its debt ceiling.
+        """Allows an account to join a deferred unit's netting, and sets its maximum debt.
 
         The account cannot owe anything until its owner joins. For an existing member, a lower
         ceiling applies immediately, but not to existing debt.
@@ -172,7 +172,8 @@ class Netting(Resource):
         signer: Signer | None = None,
         deadline_s: float | None = None,
     ) -> Receipt:
-        """Excludes a member that cannot pay from the closed window's settlement.
+        """Excludes a member that cannot pay, so that the closed netting window can be settled
+        without it.
 
         The member's debts and credits move to the open window, and it cannot take on new debt.
 

@@ -168,7 +168,9 @@ class _Publisher:
     async def publish_all(
         self, cards: Sequence[Card], parts: list[list[str]], names_from: Sequence[Party]
     ) -> list[PublishedCard]:
-        """Publishes the current card and any future ones, each with its own start time."""
+        """Publishes the current rate card and those for future price changes, each with its own
+        start time.
+        """
         models = [model for part in parts for model in part]
         wanted = {name for card in cards for name in names_wanted(card, models)}
         marks = await self._marks()
@@ -242,7 +244,9 @@ class _Publisher:
     async def _replaced(
         self, priced: set[NameId], begins_ns: TimestampNs
     ) -> tuple[CardId, list[ListedCard]]:
-        """Returns the card to supersede, and other cards that price the same models."""
+        """Returns the rate card that the new card supersedes, and other cards that price the same
+        models.
+        """
         own = await self._in_force(begins_ns)
         same = [card for card in own if priced & set(card.models)]
         if self.supersedes != NO_CARD:
@@ -261,7 +265,9 @@ class _Publisher:
         return NO_CARD if ended is None else ended.row.card, rest
 
     async def _in_force(self, at_ns: TimestampNs) -> list[ListedCard]:
-        """Returns the signer's cards in this unit not superseded by `at_ns`, newest first."""
+        """Returns the signer's rate cards in this unit that have not been superseded as of `at_ns`,
+        newest first.
+        """
         rows = [
             row
             for row in await self._cards(
@@ -279,7 +285,8 @@ class _Publisher:
         return [card for card in listed if card is not None]
 
     async def _marks(self) -> list[tuple[NameKind, str]]:
-        """Returns the marker meter for the provider name, if the card needs one.
+        """Returns the extra meter that marks which of its owner's provider names a rate card is
+        sold under, if one is needed.
 
         An owner's first provider name needs no marker. See `tallystick.reading.market`.
         """

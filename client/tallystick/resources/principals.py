@@ -207,7 +207,9 @@ class Principals(Resource):
         operator: Signer,
         principal_type: PrincipalType,
     ) -> dict[str, str]:
-        """Creates any missing keys and signed envelopes, to be saved before sending."""
+        """Creates the keys and signed envelopes that onboarding still lacks, so that they can be
+        saved before anything is sent.
+        """
         if _ACCOUNT in noted:
             return noted
         random_bytes = self._connection.environment.random_bytes
@@ -251,7 +253,9 @@ class _Home:
         self._file = path / CUSTOMER_FILE
 
     def noted(self, complete: Callable[[dict[str, str]], dict[str, str]]) -> dict[str, str]:
-        """Updates the saved state with `complete` under a file lock, and returns it."""
+        """Applies the function `complete` to the saved onboarding state under a file lock, and
+        returns the new state.
+        """
         if not self.path.is_dir():
             self.path.mkdir(mode=_SECRET_DIRECTORY, parents=True, exist_ok=True)
             sync_directory(self.path.parent)
@@ -263,11 +267,11 @@ class _Home:
         return after
 
     def done(self, step: str, sealed: bytes) -> None:
-        """Removes the envelope of a completed step from the saved state."""
+        """Removes the envelope of a completed onboarding step from the saved state."""
         self._change(step, sealed, (step,))
 
     def forget(self, step: str, sealed: bytes) -> None:
-        """Discards a failed step, so that the next call signs a new envelope."""
+        """Discards a failed onboarding step, so that the next attempt signs a new envelope."""
         gone = (_PRINCIPAL, _REGISTER, _ACCOUNT, _OPEN) if step == _REGISTER else (_ACCOUNT, _OPEN)
         self._change(step, sealed, gone)
 

@@ -199,7 +199,8 @@ class Proofs(Resource):
     async def notes(
         self, size: int, *, deadline_s: float | None = None
     ) -> AsyncGenerator[Note, None]:
-        """Yields each node's signed checkpoint for a tree size, unverified, for backups.
+        """Yields each node's signed checkpoint for a given log size, without verifying it. Used for
+        backups.
 
         Args:
             size: The tree size in envelopes, which must be at a block boundary.
@@ -240,7 +241,7 @@ class Proofs(Resource):
         signer: Signer | SigningKey | None = None,
         deadline_s: float | None = None,
     ) -> list[tuple[bytes, bytes]]:
-        """Returns a batch of the log's raw blocks, unverified, for backups.
+        """Returns a batch of the log's raw blocks, without verifying them. Used for backups.
 
         Args:
             sequence: The first block's first sequence number: 1, or the one after the previous
@@ -272,7 +273,8 @@ class Proofs(Resource):
         answer: ledger_pb2.GetCheckpointResponse,
         within_s: float,
     ) -> None:
-        """Raises LedgerRestored if a signed restore explains the inconsistent checkpoint.
+        """Raises LedgerRestored if a signed restore decision explains why two checkpoints are
+        inconsistent.
 
         The current log must extend the point that the operators restored to.
         """
@@ -296,7 +298,9 @@ class Proofs(Resource):
             )
 
     async def _raise_fork(self, since: Note, old: Checkpoint, within_s: float) -> NoReturn:
-        """Raises LedgerForked if a fork can be proven, or else ProtocolError."""
+        """Raises LedgerForked if the checkpoints prove that the log has forked, or else
+        ProtocolError.
+        """
         request = ledger_pb2.GetCheckpointRequest(size=old.size)
         answer = await self._connection.reader.ask(GET_CHECKPOINT, request, None, within_s)
         note, tree = _read(answer, self._connection.members.history)
@@ -318,7 +322,7 @@ class Proofs(Resource):
     async def _cosigned(
         self, note: Note, history: History, quorum: int | None, within_s: float
     ) -> Note:
-        """Collects nodes' signatures on a checkpoint until there are `quorum`."""
+        """Collects nodes' signatures on a checkpoint until it has `quorum` signatures."""
         note = history.without_strangers(note)
         endorsement = history.check(note)
         needed = endorsement.node_count if quorum is None else quorum

@@ -68,12 +68,16 @@ class Order:
 
     @property
     def fingerprint(self) -> str:
-        """The first 40 hex digits of the SHA-256 of `encoded`, for operators to compare."""
+        """A hash that operators compare to identify the proposal: the first 40 hex digits of the
+        SHA-256 of `encoded`.
+        """
         return _fingerprint(self.encoded)
 
     @property
     def name(self) -> str:
-        """The proposal's number and fingerprint, such as `7-3f9a2c51…`, for `sign`."""
+        """The name to pass to `sign`: the proposal's number and fingerprint, such as
+        `7-3f9a2c51…`.
+        """
         return f"{self.number}-{self.fingerprint}"
 
 
@@ -205,7 +209,9 @@ class Orders(Resource):
 
 
 def _entry(order: ledger_pb2.Order) -> tuple[bytes, bytes]:
-    """Returns the part of a proposal that nodes must agree on."""
+    """Returns the fields of a proposal that nodes must agree on: when it was proposed, and its
+    record.
+    """
     return order.row[_PROPOSED_AT], order.record
 
 
@@ -214,7 +220,9 @@ def _fingerprint(encoded: bytes) -> str:
 
 
 def _parts(order: Order | int | str) -> tuple[int, str]:
-    """Returns a proposal's number and fingerprint, which is empty if not given."""
+    """Splits a proposal's name into its number and fingerprint. The fingerprint is empty if the
+    name has none.
+    """
     if isinstance(order, Order):
         return order.number, order.fingerprint
     parts = _NAME.fullmatch(str(order).strip().lower())

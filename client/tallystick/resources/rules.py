@@ -61,14 +61,17 @@ class RulesState:
     silent: Mapping[str, TallystickError]
 
     def behind(self, version: int) -> tuple[str, ...]:
-        """Returns the addresses of nodes that are below `version` or unreachable."""
+        """Returns the addresses of nodes that are unreachable or whose rules version is below
+        `version`.
+        """
         late = (each.address for each in self.nodes if each.rules_version < version)
         return (*late, *self.silent)
 
 
 @dataclass(frozen=True, slots=True)
 class Lost:
-    """Permanently lost nodes that an upgrade may skip, with operators' approvals.
+    """Permanently lost nodes that a rules upgrade may skip, and the operators' approvals for
+    skipping them.
 
     Attributes:
         raft_ids: The lost nodes, which must be fewer than half of all nodes.
@@ -138,7 +141,8 @@ class Rules(Resource):
     async def approve_loss(
         self, version: int, raft_ids: Iterable[int], *, signer: Signer | SigningKey | None = None
     ) -> Approval:
-        """Signs an operator's approval to upgrade without lost nodes. Nothing is sent.
+        """Signs an operator's approval to upgrade the rules without waiting for permanently lost
+        nodes. Nothing is sent.
 
         Args:
             version: The next rules version. The approval applies only to this upgrade.
@@ -176,7 +180,7 @@ class Rules(Resource):
         deadline_s: float | None = None,
         lost: Lost = NONE_LOST,
     ) -> RulesState:
-        """Upgrades the ledger to a new rules version, and waits for the nodes.
+        """Upgrades the ledger to a new rules version, and waits for the nodes to switch to it.
 
         An upgrade cannot be undone. The call is safe to retry: if the ledger already uses the
         version, nothing is sent.
@@ -217,7 +221,9 @@ class Rules(Resource):
         return await self._followed(version, lost.raft_ids)
 
     async def _name(self, state: RulesState, version: int, lost: Lost) -> None:
-        """Sends the lost nodes' IDs to every other node, since any may become leader."""
+        """Sends the IDs of the permanently lost nodes to all remaining nodes, since any of those
+        may become leader.
+        """
         request = ledger_pb2.NameLostRequest(
             rules_version=version,
             raft_ids=sorted(lost.raft_ids),
@@ -321,7 +327,9 @@ def _listed(raft_ids: Iterable[int]) -> str:
 
 
 def _all_accounted_for(state: RulesState, membership: Membership, lost: Collection[int]) -> bool:
-    """Whether every member either responded or is declared lost."""
+    """Whether every node in the membership has either responded or been declared permanently
+    lost.
+    """
     there = {node.raft_id for node in state.nodes}
     return membership.members.keys() <= there.union(lost)
 

@@ -25,7 +25,7 @@ class Zones(Resource):
         signer: Signer | SigningKey | None = None,
         deadline_s: float | None = None,
     ) -> list[ZoneRow | None]:
-        """Retrieves time zones by name in order, with None for any not published.
+        """Retrieves the named time zones in order, with None for each one that is not published.
 
         Args:
             names: Zone names, such as Asia/Shanghai.

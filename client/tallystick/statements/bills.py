@@ -20,7 +20,8 @@ NO_MODEL: Final = b""
 
 @dataclass(slots=True)
 class Bill:
-    """The charges for one customer in one unit, by model (`NO_MODEL` for those without one).
+    """One customer's charges in one unit, grouped by model. Charges without a model are under
+    `NO_MODEL`.
 
     `discount` is the amount paid by the seller's own grants.
     """
@@ -47,7 +48,9 @@ class Bill:
 
     @property
     def given_back(self) -> int:
-        """The total amount refunded, including refunds to the seller's own grants."""
+        """The total amount that the seller refunded, including refunds paid into grants that the
+        seller sponsors.
+        """
         return sum(each.given_back for each in self.models.values())
 
     @property
@@ -81,7 +84,7 @@ def bills_of(
 
 
 def purchases_of(exported: Iterable[Exported], zone: tzinfo) -> dict[tuple[bytes, _Unit], Bill]:
-    """Returns a buyer's purchases, by its own account and unit.
+    """Returns a buyer's purchases, grouped by the buyer's account and unit.
 
     Amounts paid by grants are excluded, because they never pass through these accounts.
     """

@@ -84,7 +84,9 @@ def write_rows(
     rows: Iterable[Row],
     reader: Reader = Reader.SPREADSHEET,
 ) -> int:
-    """Atomically writes rows to a CSV file and returns their number. None is an empty cell."""
+    """Atomically writes rows to a CSV file and returns the row count. None is written as an empty
+    cell.
+    """
     path.parent.mkdir(parents=True, exist_ok=True)
     long = {name for name in columns if name.endswith("_ns")}
     delimiter = _delimiter(reader)
@@ -112,7 +114,9 @@ def _delimiter(reader: Reader) -> str:
 
 
 def _cell(name: str, value: object, long: set[str], reader: Reader) -> str:
-    """Formats one cell, adding its column to `long` if a spreadsheet would round it."""
+    """Formats one cell. If a spreadsheet would round the value, adds the cell's column to the set
+    `long`.
+    """
     if value is None:
         return ""
     text = str(value)
@@ -128,7 +132,9 @@ def _cell(name: str, value: object, long: set[str], reader: Reader) -> str:
 
 
 def _mark(path: Path, places: set[int], reader: Reader) -> None:
-    """Rewrites the file with a tab before each cell in the given columns."""
+    """Rewrites the CSV file with a tab before each cell in the given columns, so that spreadsheets
+    do not round them.
+    """
     encoding, delimiter = _encoding(reader), _delimiter(reader)
     with (
         replacing(path) as marked,

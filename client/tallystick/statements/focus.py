@@ -102,7 +102,7 @@ def write_focus(
 
 
 def is_charge(posting: Posting) -> bool:
-    """Whether a posting is a charge to the account, or a correction of one."""
+    """Whether a posting is a charge to the account, or a correction of such a charge."""
     if posting.side is Side.DEBIT:
         return posting.cause in _CHARGES
     return posting.cause in _CORRECTIONS
@@ -121,7 +121,8 @@ def focus_row(
     provider_name: Callable[[Posting], str] | None = None,
     zone: tzinfo = UTC,
 ) -> Row:
-    """Converts a charge to the account `of` to a FOCUS row, with None for empty columns.
+    """Converts a charge into a FOCUS row, with None for empty columns. `of` is the account that was
+    charged.
 
     `names` name accounts, principals and models. `service` is the `ServiceName`, `provider_name`
     defaults to the payee account's name, and `zone` defines months.
@@ -227,7 +228,9 @@ def _by_day(
 
 
 def _of_day(posting: Posting, count: int, zone: tzinfo) -> Row:
-    """Returns the columns that differ in a daily summary row."""
+    """Returns the FOCUS columns in which a daily summary row differs from the row of a single
+    charge.
+    """
     following = start_of(in_zone(posting.timestamp_ns, zone).date() + timedelta(days=1), zone)
     return {
         "ChargeDescription": f"{(_CORRECTIONS | _CHARGES)[posting.cause]}: {count} in a day",

@@ -80,7 +80,9 @@ def write_invoice(
 
 
 def sums_of(of: Exported, zone: tzinfo) -> dict[_Key, Sum]:
-    """Totals an account's charges and usage by day, side, counterparty and model."""
+    """Totals an account's charges and usage by day, side (debit or credit), counterparty and
+    model.
+    """
     found: dict[_Key, Sum] = {}
     opposite: dict[tuple[int, int], bytes] = {}
     for _, of_record in groupby(of.postings, lambda posting: posting.sequence):
@@ -123,7 +125,9 @@ def _key(
 
 
 def _opposite(of: Exported, usage: Usage, known: dict[tuple[int, int], bytes]) -> bytes:
-    """Returns the counterparty of a usage entry's charge, or else of its hold."""
+    """Returns the counterparty of the charge that billed a usage entry or, failing that, the
+    counterparty of its hold.
+    """
     if usage.part is not None and (usage.sequence, usage.part) in known:
         return known[usage.sequence, usage.part]
     return of.counterparty(usage.origin) if of.counterparty is not None else b""

@@ -104,7 +104,8 @@ class _Partitions:
             return sum(self._write_account(*table) for table in tables)
 
     def _require_zone(self) -> None:
-        """Records the export's time zone, or raises if the directory already uses another.
+        """Records the export's time zone, or raises if the directory was exported with a different
+        time zone.
 
         Mixing time zones would duplicate some rows and omit others.
         """

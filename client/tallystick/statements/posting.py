@@ -1,4 +1,4 @@
-"""Converts an account's history entries to postings.
+"""Converts an account's history entries to postings, the individual changes to its balances.
 
 An account has four balances: debits and credits, each pending and posted. A *posting* changes the
 pending balance, the posted balance, or both, on one side. It comes from a record (TRANSFER,
@@ -71,7 +71,9 @@ class Authority(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Rule:
-    """How a movement changes the pending and posted balances: +1, -1 or 0."""
+    """How a kind of record or effect changes the pending and posted balances, each as a factor of
+    +1, -1 or 0.
+    """
 
     pending: int
     posted: int
@@ -217,7 +219,9 @@ class Posting:
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """One history entry's postings, in order, and the origins it added or changed, by ID."""
+    """The postings of one history entry, in order, and the hold or channel details that the entry
+    added or changed, by ID.
+    """
 
     postings: tuple[Posting, ...] = ()
     learned: Mapping[bytes, Origin] = field(default_factory=dict)
@@ -241,7 +245,7 @@ class _Move:
 
 
 def postings_of(entry: HistoryRecord, account: AccountId, origins: Mapping[bytes, Origin]) -> Step:
-    """Returns the postings that an entry of an account's history makes on it.
+    """Returns the postings (balance changes) that one history entry causes on an account.
 
     `origins` has the holds and channels from all earlier entries.
 
@@ -356,7 +360,7 @@ def _of_effect(
 
 
 def _model(effect: Effect, entry: HistoryRecord, known: Origin | None) -> bytes:
-    """Returns a charge's model from its METER or its hold's RESERVE, if known."""
+    """Returns a charge's model, from its METER record or its hold's RESERVE record, if known."""
     if effect.cause in _CHARGES_OF_HOLDS and known is not None:
         return known.model
     record = entry.record if effect.cause is Cause.METER else None
@@ -364,7 +368,9 @@ def _model(effect: Effect, entry: HistoryRecord, known: Origin | None) -> bytes:
 
 
 def _reserved_model(effect: Effect, entry: HistoryRecord) -> bytes:
-    """Returns the model of a grant-funded hold, from the RESERVE that caused the PIN."""
+    """Returns the model of a grant-funded hold, from the RESERVE record whose PIN effect reserved
+    the grant's funds.
+    """
     record = entry.record if effect.cause is Cause.PIN and entry.ok else None
     terms = record.terms if isinstance(record, Reserve) else None
     return b"" if terms is None else terms.model

@@ -1,4 +1,4 @@
-"""A local SQLite projection of accounts' postings and usage.
+"""The projection: a local SQLite cache of accounts' postings and usage, built from their histories.
 
 Each history entry is applied exactly once. One transaction writes its postings, usage, hold
 details, the account's new balances, the balances of its UTC day, and the resume point. The file is
@@ -110,7 +110,9 @@ WHERE account = ? AND cause = 'GRANT' AND side = 'debit'
 
 
 class ProjectionDamaged(TallystickError):  # noqa: N818 - a public name
-    """The projection is inconsistent with itself or with the ledger."""
+    """The local cache of postings (the projection) is inconsistent with itself or with the
+    ledger.
+    """
 
     code = "PROJECTION_DAMAGED"
     default_advice = "Rebuild it from the ledger with --rebuild."
@@ -118,7 +120,8 @@ class ProjectionDamaged(TallystickError):  # noqa: N818 - a public name
 
 @dataclass(frozen=True, slots=True)
 class Followed:
-    """An account in the projection, with its balances and sync position.
+    """An account that the local cache tracks, with its balances and how far its history has been
+    applied.
 
     Entries before `next_sequence` have been applied, and those from `resume_ns` on have not.
     """
@@ -210,7 +213,7 @@ class Projection:
             )
 
     def forget(self, account: AccountId) -> None:
-        """Deletes all data of an account, which can be rebuilt from the ledger."""
+        """Deletes an account's cached data. The data can be rebuilt from the ledger."""
         with self._transaction():
             for table in _OF_ACCOUNTS:
                 self._db.execute(f"DELETE FROM {table} WHERE account = ?", (account,))  # noqa: S608
@@ -305,7 +308,7 @@ class Projection:
         return Counted(tuple(_COUNTED.iter_unpack(lines)), bool(is_over))
 
     def _origins(self, account: AccountId, entry: HistoryRecord) -> dict[bytes, Origin]:
-        """Loads the stored origins of the holds and channels that an entry refers to."""
+        """Loads the stored details of the holds and channels that a history entry refers to."""
         wanted = {bytes(effect.origin) for effect in entry.effects} | {bytes(entry.data[8:24])}
         found = {}
         for origin in wanted:
@@ -363,7 +366,9 @@ class Projection:
         return b"" if row is None else bytes(row[0])
 
     def sponsored(self, account: AccountId) -> dict[AccountId, AccountId]:
-        """Maps each grant that paid this account to the payer account that it subsidized."""
+        """Maps each grant that paid this account to the account of the payer whose charges the
+        grant subsidized.
+        """
         rows = self._db.execute(_SELECT_SPONSORED, (account,))
         return {AccountId(grant): AccountId(payer) for grant, payer in rows}
 
@@ -408,7 +413,9 @@ class Projection:
         )
 
     def passed(self, account: AccountId, since: Columns, from_ns: int) -> Iterator[Columns]:
-        """Yields `since`, and then the balances after each posting from `from_ns` on."""
+        """Yields the starting balances `since`, followed by the balances after each posting from
+        `from_ns` on.
+        """
         yield since
         for posting in self.postings(account, from_ns, _MAX_INTEGER):
             since = since.after(posting)

@@ -137,7 +137,9 @@ class Statement:
 
     @property
     def adds_up(self) -> bool:
-        """Whether opening plus movements equals closing in every breakdown."""
+        """Whether the opening balance plus the movements equals the closing balance, however the
+        movements are grouped.
+        """
         for flows in self.flows.values():
             total = self.opening
             for flow in flows.values():

@@ -1,4 +1,5 @@
-"""Reports what grants paid, and what their payees paid back to the grantee.
+"""Reports what grants paid to providers, and what those providers paid back to each grant's
+recipient.
 
 A grant's account shows every charge that it subsidized, the payee, and any refunds. Refunds after
 the grant ended go to its pool, tagged with the grant's ID.
@@ -51,7 +52,8 @@ class Paid:
 
 @dataclass(frozen=True, slots=True)
 class Passed:
-    """Payments from a grant's payee to its grantee, totaled by accounts and cause.
+    """Payments from a provider that a grant paid to the grant's recipient, totaled by accounts and
+    cause.
 
     `cause` is the kind of payment, such as TRANSFER or CAPTURE.
     """
@@ -92,7 +94,9 @@ class GrantReport:
 
     @property
     def passed_on(self) -> int:
-        """The total that the grant's payees paid to the grantee."""
+        """The total that the providers paid by the grant have in turn paid to the grant's
+        recipient.
+        """
         return sum(each.amount for each in self.passed)
 
     @property
@@ -143,7 +147,7 @@ class GrantReport:
 
 @dataclass(frozen=True, slots=True)
 class Gathered:
-    """The reports for several grants, with the result of checking them.
+    """The reports for several grants, and the result of checking them against the ledger.
 
     Attributes:
         reports: The reports, in the requested order.
@@ -157,14 +161,17 @@ class Gathered:
 
     @property
     def is_right(self) -> bool:
-        """Whether all reports reconcile and the projection matches the ledger."""
+        """Whether all grant reports reconcile and the local cache of postings matches the
+        ledger.
+        """
         return all(each.adds_up for each in self.reports) and not self.compared.differing
 
 
 def report_of(
     grant: GrantState, columns: Columns, own: Iterable[Posting], of_pool: Iterable[Posting]
 ) -> GrantReport:
-    """Builds a grant's report from the postings of its account and of its pool.
+    """Builds a grant's report from the postings of the grant's account and of the account that
+    funded it.
 
     `own` must be complete, and `of_pool` must reach back to when the grant began.
     """
@@ -196,7 +203,8 @@ def report_of(
 def with_passed(
     report: GrantReport, books: Mapping[AccountId, Sequence[Posting]], owners: Owners
 ) -> GrantReport:
-    """Returns the report with the payments from its payees to its grantee added.
+    """Returns the grant's report, extended with the payments that the grant's payees made to its
+    recipient.
 
     Refunds are not counted as payments. `owners` covers the tracked accounts in `books` and their
     counterparties, where known.
@@ -237,7 +245,7 @@ def gather(
     grants: Sequence[GrantState],
     accounts: Sequence[AccountId] = (),
 ) -> Gathered:
-    """Updates the projection and builds a report for each grant.
+    """Updates the local cache of postings and builds a report for each grant.
 
     Args:
         client: A client with the sponsor's key, or with an AUDIT key to detect kickbacks.

@@ -1,4 +1,5 @@
-"""Updates a projection from the ledger and checks it against the ledger.
+"""Updates the local cache of postings (the projection) from the ledger, and checks that the
+balances match.
 
 Timestamps are unique and increase with sequence numbers, so the unapplied entries are exactly those
 after the last applied timestamp. Nodes find them by index, without a scan.
@@ -19,7 +20,7 @@ from tallystick_ledger.state_rows import AccountRow
 
 @dataclass(frozen=True, slots=True)
 class Compared:
-    """The result of comparing a projection's balances with the ledger's.
+    """The result of comparing the balances in the local cache of postings with the ledger's.
 
     Attributes:
         log_time_ns: The projection contains everything committed before this time.
@@ -31,7 +32,7 @@ class Compared:
 
 
 def catch_up(client: Client, projection: Projection, accounts: Sequence[AccountId]) -> None:
-    """Applies the accounts' new history entries to the projection.
+    """Applies the accounts' new history entries to the local cache of postings.
 
     Raises:
         InvalidArgument: An account does not exist, or the key cannot read it.
@@ -69,7 +70,8 @@ def _follow(client: Client, projection: Projection, account: AccountId) -> None:
 
 
 def compare(client: Client, projection: Projection, accounts: Sequence[AccountId]) -> Compared:
-    """Updates the projection and finds accounts whose balances differ from the ledger.
+    """Updates the local cache of postings, and finds accounts whose cached balances differ from the
+    ledger's.
 
     The reads are linearizable, but the ledger can change concurrently. Its balances must therefore
     match the projection at some point between two updates, one before and one after the read.

@@ -93,7 +93,7 @@ def usage_of(
     known: Origin | None,
     before: Counted | None,
 ) -> Used:
-    """Returns the usage that a history entry adds.
+    """Returns the new usage in a history entry, beyond what earlier captures counted.
 
     `entry` includes its CONT records. `known` describes its hold, or is None if unknown, and
     `before` is the hold's cumulative usage from earlier captures.

@@ -195,7 +195,9 @@ def _merge(
     *,
     replace: bool,
 ) -> list[str]:
-    """Applies the changes from `before` to `mine` to `there`, and returns conflicts."""
+    """Does a three-way merge: applies the differences between `before` and `mine` to the entries in
+    `there`, and returns the conflicts.
+    """
     taken = []
     for name, entry in mine.items():
         if entry == before.get(name):
@@ -266,7 +268,7 @@ def _parse(path: Path, text: str) -> AddressBook:
 def _object(
     text: str, keys: tuple[str, ...], value: object, known: Collection[str] = ()
 ) -> dict[str, Any]:
-    """Returns `value`, or raises unless it is a JSON object with only known keys.
+    """Returns `value` if it is a JSON object with only known keys, and raises otherwise.
 
     An empty `known` allows any key.
     """

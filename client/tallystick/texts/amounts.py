@@ -138,7 +138,9 @@ def _meanings(plain: str) -> Iterator[_Meaning]:
 
 
 def _thousands(meaning: _Meaning, exponents: Mapping[str, int], unit: str) -> set[_Meaning]:
-    """Returns the alternative reading of `1.000` as one thousand, if plausible."""
+    """Returns the alternative reading of a number such as `1.000`, with the dot as a thousands
+    separator, if plausible.
+    """
     exponent = exponents.get(meaning.symbol or unit, MAX_UNIT_EXPONENT)
     if exponent < 3 and meaning.fraction == "000" and _THOUSANDS.fullmatch(meaning.whole):
         return {_Meaning(f"{meaning.whole}000", "", meaning.symbol)}

@@ -11,7 +11,7 @@ _DIGITS: Final = re.compile("[0-9a-f]+", re.IGNORECASE)
 
 
 def digits_of(text: str) -> str:
-    """Strips whitespace, a `0x` prefix or UUID dashes from a hex ID."""
+    """Returns the digits of a hex ID, without whitespace, a `0x` prefix or UUID dashes."""
     plain = text.strip()
     if _UUID.fullmatch(plain):
         return plain.replace("-", "")

@@ -83,7 +83,8 @@ def find_history(genesis: Genesis, given: Path | None, directory: Path) -> Histo
 
 
 def authorities(tls: bytes, file: MembersFile, history: History) -> bytes:
-    """Returns the CAs to trust: `tls` plus added certificates, minus removed ones.
+    """Returns the CA certificates to trust: those in `tls`, plus those that operators added, minus
+    those that they removed.
 
     Args:
         tls: The configured CA certificates, as PEM.

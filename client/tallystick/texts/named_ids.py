@@ -57,7 +57,7 @@ class NamedIds:
 
     @property
     def known(self) -> AddressBook:
-        """The address book for error messages, or an empty one if its file is corrupt."""
+        """The address book to use in error messages. It is empty if the file is corrupt."""
         try:
             return self.book
         except ConfigurationError:
@@ -126,7 +126,9 @@ class NamedIds:
         )
 
     def write_known(self, amount: int, unit: UnitId | None, accounts: Container[AccountId]) -> str:
-        """Formats an amount in the unit of `unit` or `accounts`, or returns "" if unknown."""
+        """Formats an amount in `unit`, or else in the unit of one of `accounts`. Returns "" if the
+        address book has neither unit.
+        """
         book = self.known
         symbols = ["" if unit is None else book.symbol(unit)]
         symbols += [entry.unit for entry in book.accounts.values() if entry.id in accounts]

@@ -48,7 +48,9 @@ def require_name_size(text: str) -> str:
 
 
 def require_distinct(text: str) -> str:
-    """Returns `text`, or raises InvalidArgument if it could pass for another name."""
+    """Returns `text`, or raises InvalidArgument if it could be visually confused with another
+    name.
+    """
     if text != text.strip():
         raise InvalidArgument(
             f"The name {_shown(text)} begins or ends with a space.",

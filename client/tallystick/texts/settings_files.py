@@ -59,7 +59,8 @@ _S = TypeVar("_S", bound=Section)
 
 
 def checked(kind: type[_S], fields: Mapping[str, object], where: str) -> _S:
-    """Validates settings against a model. `where` locates them in the error message.
+    """Validates settings against a Pydantic model. `where` tells the error message where the
+    settings came from.
 
     Raises:
         ConfigurationError: A setting is missing, unknown or invalid.

@@ -83,7 +83,7 @@ def write_text(path: Path, text: str, *, mode: int | None = None, replace: bool 
 def replacing(
     path: Path, *, mode: int | None = None, usual: int = 0o600, replace: bool = True
 ) -> Iterator[Path]:
-    """Yields a temporary path that atomically replaces `path` when the block succeeds.
+    """Yields a temporary path that atomically replaces `path` if the `with` body succeeds.
 
     See `write_text` for arguments and errors. A new file gets the permissions `usual` minus the
     umask. They default to owner-only, because account data is private.
@@ -153,7 +153,7 @@ def locked(path: Path, *, is_shared: bool = False) -> Iterator[None]:
 
 
 def _link(temporary: Path, path: Path) -> None:
-    """Puts the temporary file at `path`, or raises FileExistsError if it exists."""
+    """Moves the temporary file to `path`, or raises FileExistsError if `path` already exists."""
     try:
         os.link(temporary, path)  # atomic: the file appears with its full content
     except OSError as error:

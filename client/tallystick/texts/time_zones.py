@@ -1,4 +1,4 @@
-"""Loads time zones from the newer of the system's and the `tzdata` database.
+"""Loads time zones from the system's tz database or the `tzdata` package, whichever is newer.
 
 Time zone rules change at short notice. Python's `zoneinfo` prefers the system's database regardless
 of age, and container images often have one that is years old. This module compares the versions,

@@ -114,7 +114,7 @@ def month_of(at_ns: int, zone: tzinfo = UTC) -> tuple[TimestampNs, TimestampNs]:
 
 
 def _local(found: Mapping[str, str]) -> datetime:
-    """Builds a naive datetime from the matched fields.
+    """Builds a naive datetime from the fields of a timestamp's regex match.
 
     Raises:
         ValueError: The date or time is out of range.

@@ -62,7 +62,9 @@ def make(name: str, since: datetime, until: datetime) -> ZoneTable:
 
 
 def _change(zone: ZoneInfo, before: int, after: int) -> int:
-    """Returns the first second after `before` with a different offset, by bisection."""
+    """Returns the first second after `before` at which the zone's UTC offset changes, found by
+    bisection.
+    """
     offset = _offset_s(zone, before)
     while after - before > 1:
         middle = (before + after) // 2

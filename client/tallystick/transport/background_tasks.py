@@ -33,7 +33,9 @@ class BackgroundTasks:
         self._uncharged: dict[Charged, None] = {}  # an ordered set
 
     def begin(self, work: Coroutine[Any, Any, _T]) -> "asyncio.Task[_T]":
-        """Starts a task that `close` waits for. The caller handles its errors."""
+        """Starts a background task that `close` will wait for. The caller must handle the task's
+        errors.
+        """
         task = asyncio.get_running_loop().create_task(work)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
@@ -60,7 +62,7 @@ class BackgroundTasks:
         self._uncharged.pop(hold, None)
 
     def forget(self) -> None:
-        """Drops all tasks and holds, which belong to a previous event loop."""
+        """Drops all tracked tasks and holds. Used when they belong to a previous event loop."""
         self._tasks.clear()
         self._uncharged.clear()
 
@@ -80,5 +82,5 @@ def _report(task: "asyncio.Task[Any]", what: str) -> None:
 
 
 def report(what: str, error: BaseException) -> None:
-    """Logs a failure that has no caller left to raise it to."""
+    """Logs a background task's failure when no caller is left to receive the exception."""
     _LOG.error("%s failed after its caller had gone: %s", what, error)

@@ -13,7 +13,8 @@ class DeadlineTimer:
     """
 
     def __init__(self, end_late: Callable[[float], float]) -> None:
-        """Creates a timer that calls `end_late(now)`, which returns the next deadline.
+        """Creates a timer that calls `end_late(now)` when it fires. The callback returns the next
+        deadline.
 
         `end_late` must expire everything that is due, and return infinity if no deadline remains.
         """

@@ -32,7 +32,9 @@ class Delivery(ABC, Generic[Outcome]):
     """Sends envelopes to the leader, retrying until each has an outcome or times out."""
 
     def __init__(self, pool: NodePool, surroundings: Environment, attempt_timeout_s: float) -> None:
-        """Starts no task. After `attempt_timeout_s` without an answer, another node is asked."""
+        """Sets up delivery without starting a task. Another node is tried after `attempt_timeout_s`
+        without a response.
+        """
         self._pool = pool
         self._environment = surroundings
         self._attempt_timeout_s = attempt_timeout_s
@@ -51,7 +53,7 @@ class Delivery(ABC, Generic[Outcome]):
 
     @abstractmethod
     async def _attempt(self, node: Node, batch: list[Waiting[Outcome]]) -> Step:
-        """Sends a batch to one node once, and returns how to proceed."""
+        """Makes one attempt to send a batch to one node, and returns whether and how to retry."""
 
     def _end_late(self, now_s: float) -> float:
         earliest_s = math.inf
@@ -63,7 +65,7 @@ class Delivery(ABC, Generic[Outcome]):
         return earliest_s
 
     async def _deliver(self, batch: list[Waiting[Outcome]], backoff: Backoff) -> None:
-        """Retries a batch until every envelope has a result, even on errors."""
+        """Retries a batch until every envelope in it has a result, even if errors occur."""
         try:
             await self._attempts(batch, backoff)
         except asyncio.CancelledError:

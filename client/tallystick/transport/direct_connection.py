@@ -75,7 +75,8 @@ class DirectConnection(asyncio.Protocol):
         return is_open and size_bytes <= wire.MAX_LINK_MESSAGE_BYTES
 
     def send(self, message: bytes, timeout_s: float) -> Answering:
-        """Sends concatenated envelopes, and returns a future that fails after `timeout_s`.
+        """Sends concatenated envelopes, and returns a future for the response. The future fails if
+        none arrives within `timeout_s`.
 
         Raises:
             grpc.aio.AioRpcError: The connection is closed.
@@ -155,7 +156,8 @@ class DirectConnection(asyncio.Protocol):
 
 
 async def open_link(address: str, port: int, tls: bytes, name: str) -> DirectConnection:
-    """Opens a direct TLS connection to `port` on the host of a node's client `address`.
+    """Opens a direct TLS connection to a node, using the host from its client `address` and the
+    given `port`.
 
     `tls` holds the trusted CAs as PEM. The certificate must name `name`, by default the host.
 

@@ -38,10 +38,12 @@ class Connections(Protocol):
 
     @property
     def loop(self) -> asyncio.AbstractEventLoop | None:
-        """The event loop of the current or last connections, or None."""
+        """The event loop that the connections use or last used, or None."""
 
     def let_go(self) -> None:
-        """Drops all connections. Runs on their loop's thread, unless it has stopped."""
+        """Drops all connections. Runs on their event loop's thread, unless that loop has
+        stopped.
+        """
 
 
 _ALL: Final["weakref.WeakSet[Connections]"] = weakref.WeakSet()
@@ -80,7 +82,9 @@ class _Process:
         self.may_open.release()
 
     def after_in_child(self) -> None:
-        """Resets the state, and records whether gRPC is unusable in the child."""
+        """Resets the fork state in the child process, and records whether gRPC is unusable
+        there.
+        """
         self.may_open = threading.Lock()
         self.lost_grpc = self.lost_grpc or self._grpc_runs
         _ALL.clear()

@@ -83,7 +83,7 @@ def is_this_machine(address: str) -> bool:
 
 
 def proxy_variable(address: str) -> str:
-    """Returns the environment variable that proxies `address`, or "" if none does."""
+    """Returns the environment variable that sets a proxy for `address`, or "" if none does."""
     variable = next((name for name in _PROXY_VARIABLES if name in os.environ), "")
     if not variable or not os.environ[variable] or is_this_machine(address):
         return ""
@@ -94,7 +94,9 @@ def proxy_variable(address: str) -> str:
 
 
 def proxy_advice(address: str) -> str:
-    """Returns advice about the proxy for a connection error, or "" if none is used."""
+    """Returns advice about the HTTP proxy to add to a connection error, or "" if no proxy is
+    used.
+    """
     variable = proxy_variable(address)
     if not variable:
         return ""

@@ -47,14 +47,16 @@ _Message = TypeVar("_Message", bound=Message)
 
 @dataclass(frozen=True, slots=True)
 class ReadMethod(Generic[Answer]):
-    """A read RPC's response decoder and its full name, which read tokens sign."""
+    """A read RPC's response decoder and full method name. A read request's signed token covers that
+    name.
+    """
 
     path: str
     decode: Callable[[bytes], Answer]
 
 
 def _read_method(answer: type[_Message]) -> ReadMethod[_Message]:
-    """Derives a read RPC from its response type, such as `GetRowsResponse`."""
+    """Returns the read RPC that has a given response type, such as `GetRowsResponse`."""
     name = answer.DESCRIPTOR.name.removesuffix("Response")
     return ReadMethod(f"/{wire.SERVICE}/{name}", answer.FromString)
 
@@ -106,7 +108,7 @@ class NotConnected(Exception):  # noqa: N818 - a public name; never leaves the S
 
 
 class Node:
-    """The gRPC channel and fast-path connections to one node.
+    """The connections to one node: its gRPC channel, persistent stream and direct TLS connection.
 
     Use it only from the event loop that first uses it. A call in progress keeps its connection even
     if the channel is replaced.
@@ -194,7 +196,7 @@ class Node:
                     self._no_links_until_s = now_s + limits.LINK_IDLE_S
 
     def let_go(self) -> None:
-        """Closes the persistent stream and the direct connection."""
+        """Closes the node's persistent gRPC stream and its direct TLS connection."""
         self._line.end()
         if self._linking is not None:
             self._linking.cancel()
@@ -214,7 +216,9 @@ class Node:
     async def ask(
         self, method: ReadMethod[Answer], request: bytes, token: bytes | None, timeout_s: float
     ) -> Answer:
-        """Sends one serialized read request, with a read token if the RPC needs one."""
+        """Sends one serialized read request, with a signed authentication token if the RPC needs
+        one.
+        """
         call: grpc.aio.UnaryUnaryMultiCallable[bytes, Answer] = self._channel.unary_unary(
             method.path, response_deserializer=method.decode
         )
@@ -231,7 +235,9 @@ class Node:
 
     @property
     def is_idle(self) -> bool:
-        """Whether no call is waiting for a response, not counting streams and watches."""
+        """Whether no call is waiting for a response, not counting streams and history
+        subscriptions.
+        """
         return not self._waiting
 
     async def _answer(self, call: Awaitable[Answer]) -> Answer:
@@ -269,7 +275,7 @@ class Node:
         self._lost(self)
 
     def open(self, tls: Trust) -> None:
-        """Replaces the channel with a new one that trusts `tls`."""
+        """Replaces the gRPC channel with a new one that trusts the CA certificates in `tls`."""
         self._tls = tls
         self.let_go()
         self._line = PersistentStream(self.submit_stream, self._found_links)
@@ -335,7 +341,8 @@ class NodePool:
     """
 
     def __init__(self, endpoints: Sequence[str], tls: bytes | None) -> None:
-        """Validates the endpoints without connecting. `tls` is CA PEM, or None to disable TLS.
+        """Validates the endpoints without connecting. `tls` is the CA certificates as PEM, or None
+        to disable TLS.
 
         Raises:
             ConfigurationError: `endpoints` is empty, or one is not `host:port`.
@@ -381,7 +388,8 @@ class NodePool:
         return node
 
     def named(self, address: str, name: str) -> Node:
-        """Returns an unpooled node that must present the TLS name `name`.
+        """Returns a connection outside the pool to a node whose TLS certificate must have the name
+        `name`.
 
         Raises:
             ConfigurationError: The address is invalid.
@@ -407,7 +415,9 @@ class NodePool:
         self.is_lone = len(places) == 1
 
     def trust(self, tls: Callable[[bytes], bytes]) -> None:
-        """Updates the trusted CAs with the function `tls`, reconnecting if they change."""
+        """Updates the trusted CA certificates by calling `tls`, and reconnects if they have
+        changed.
+        """
         found = None if self._tls is None else tls(self._tls)
         if found == self._tls:
             return
@@ -428,19 +438,21 @@ class NodePool:
             node.replace()
 
     def _connection_lost(self, lost: Node) -> None:
-        """Drops the other idle connections, because they may be dead too."""
+        """Drops the other idle connections after one is lost, because they may be dead too."""
         for node in list(self._nodes.values()):
             if node is not lost and node.is_idle:
                 del self._nodes[node.address]
                 node.let_go()
 
     def failed(self, node: Node) -> None:
-        """Switches to the next node if `node` is the presumed leader."""
+        """Handles a failure of `node`: if it is the presumed leader, switches to the next node."""
         if self._addresses[self._target] == node.address:
             self._target = (self._target + 1) % len(self._addresses)
 
     def not_leader(self, node: Node, hint: wire.LeaderHint | None) -> bool:
-        """Follows a NOT_LEADER response's hint, and returns whether it was usable."""
+        """Switches to the leader that a NOT_LEADER response suggests, and returns whether the
+        suggestion was usable.
+        """
         if hint is None or not _is_address(hint.address) or hint.address == node.address:
             self.failed(node)
             return False

@@ -138,17 +138,21 @@ class Waiting(Generic[Outcome]):
             self.future.set_exception(error)
 
     def refuse(self, error: TallystickError) -> None:
-        """Fails with an unconfirmed rejection, which is also an `OutcomeUnknown`."""
+        """Fails the envelope with a rejection that no second node has confirmed. The error is also
+        an `OutcomeUnknown`.
+        """
         self.fail(error if self.is_lone else unsettled(error, self.stored))
 
     def explained(self, error: TallystickError) -> TallystickError:
-        """Adds overload as the cause to a `TooLate` error, if applicable."""
+        """If overload caused an envelope to expire, adds that cause to its `TooLate` error."""
         if isinstance(error, TooLate) and self.refusal is Code.OVERLOADED:
             error.message = error.details = f"{error.details} {_NO_ROOM}"
         return error
 
     def suspect(self, error: Refused, step: "Step") -> None:
-        """Records a rejection and tries another node, or fails if it was seen before."""
+        """Records a node's rejection so that another node is tried, or fails the envelope if the
+        same rejection was already seen.
+        """
         if self.is_lone or self.suspected == error.refusal:
             self.refuse(error)
         else:
@@ -156,7 +160,9 @@ class Waiting(Generic[Outcome]):
             step.node_failed = True
 
     def give_up(self, reason: str) -> None:
-        """Fails the future with the error that best describes what is known."""
+        """Stops retrying, and fails the envelope's future with the error that best describes what
+        is known about its outcome.
+        """
         stored = self.stored
         cause = f"{reason}; {self.cause}" if self.cause else reason
         if self.doubt or self.under_way:
@@ -179,7 +185,7 @@ class Waiting(Generic[Outcome]):
 
 @dataclass(slots=True)
 class Step:
-    """The result of one attempt, which determines how to retry.
+    """The result of one attempt to submit a batch, which determines how to retry.
 
     `node_failed` means to switch to another node. `retry_after_s` is the delay that the node
     requested, and `answered_at_ns` is Unix time. `in_doubt` holds envelopes to look up on other
@@ -197,7 +203,8 @@ class Step:
 def interpret(
     batch: list[Waiting[Receipt]], response: wire.SubmitResponse, now_ns: int | None = None
 ) -> Step:
-    """Applies a Submit response to its batch, and returns how to proceed.
+    """Applies a Submit response to the envelopes of its batch, and returns whether and how to
+    retry.
 
     Resolves envelopes with a final outcome. `now_ns` is the Unix time of arrival, by default now.
     """
@@ -239,7 +246,9 @@ def interpret(
 
 
 def _succeed_fast_path(batch: list[Waiting[Receipt]], response: wire.SubmitResponse) -> bool:
-    """Resolves envelopes while they fully succeeded, and returns whether all did."""
+    """Sets the receipts of a batch's envelopes, stopping at the first that did not fully succeed.
+    Returns whether all succeeded.
+    """
     outcomes = response.outcomes
     if response.results or len(outcomes) != OUTCOME.size * len(batch):
         return False
@@ -262,7 +271,7 @@ def is_done(outcome: Verdict) -> TypeGuard[Receipt]:
 
 
 def gist(verdict: Verdict | None) -> Hashable:
-    """Returns the part of an outcome that two nodes must agree on."""
+    """Returns the fields of an envelope's outcome that two nodes must agree on."""
     if isinstance(verdict, Receipt):
         return verdict.sequence, verdict.timestamp_ns, verdict.result_bytes
     if isinstance(verdict, OutcomeUnknown):
@@ -300,7 +309,7 @@ def connection_error(cause: str, advice: str = "") -> ConnectionFailed:
 
 
 def _not_ordered(waiting: Waiting[Receipt], number: int, step: Step, *, storage_full: bool) -> None:
-    """Handles an envelope that a node rejected before adding it to the log."""
+    """Handles an envelope that a node rejected without adding it to the log."""
     try:
         code = Code(number)
     except ValueError:
@@ -328,7 +337,9 @@ def _not_ordered(waiting: Waiting[Receipt], number: int, step: Step, *, storage_
 
 
 def _handle_final_rejection(waiting: Waiting[Receipt], code: Code, step: Step) -> None:
-    """Handles a rejection that a retry would not fix, confirming it if necessary."""
+    """Handles a rejection that a retry would not fix, confirming it with a second node if
+    necessary.
+    """
     error = refused(code, waiting.stored.envelope_id)
     if waiting.doubt and code in STATE_DEPENDENT_CODES:
         waiting.refusal = code
@@ -343,7 +354,7 @@ def _handle_final_rejection(waiting: Waiting[Receipt], code: Code, step: Step) -
 
 
 def _fail_if_retry_too_late(waiting: Waiting[Receipt], step: Step) -> None:
-    """Stops retrying early if a node's retry delay would pass the deadline."""
+    """Stops retrying early if the delay that a node asks for would end after the deadline."""
     wait_s = step.retry_after_s
     loop_s = asyncio.get_running_loop().time()
     if wait_s < _LONG_WAIT_S or loop_s + wait_s < waiting.give_up_at:

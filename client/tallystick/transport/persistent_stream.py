@@ -33,7 +33,9 @@ _ENDED: Final = "the node ended the call"
 
 
 class StreamUnavailable(Exception):  # noqa: N818 - a public name; never leaves the SDK
-    """The node rejected the stream without reading the message. Use a unary call."""
+    """The node rejected the persistent stream without reading the message, so the caller should use
+    a unary call.
+    """
 
 
 class PersistentStream:
@@ -59,7 +61,9 @@ class PersistentStream:
 
     @property
     def is_worthwhile(self) -> bool:
-        """Whether the stream is free and the node responded recently enough to use it."""
+        """Whether the stream is worth using: it is not busy, and the node has responded
+        recently.
+        """
         if self._is_busy or self._is_refused:
             return False
         return asyncio.get_running_loop().time() - self._answered_s < limits.LINE_IDLE_S

@@ -123,7 +123,7 @@ class SubmitStream(Delivery[MessageOutcome]):
         error: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
-        """Waits for all responses, unless the block raised, and closes the stream."""
+        """Waits for all responses, unless the `async with` body raised, and closes the stream."""
         if kind is None:
             await self.drain()
         for sent in self._open():
@@ -136,7 +136,8 @@ class SubmitStream(Delivery[MessageOutcome]):
             await asyncio.gather(self._runner, return_exceptions=True)
 
     async def send(self, message: bytes) -> "asyncio.Future[MessageOutcome]":
-        """Sends a message once the window has room, and returns a future for its outcome.
+        """Sends a message once the limit on in-flight messages allows, and returns a future for its
+        outcome.
 
         Args:
             message: Concatenated signed envelopes, at most 1 MiB. See `envelopes.pack`.
@@ -220,7 +221,9 @@ class SubmitStream(Delivery[MessageOutcome]):
                 await call.write(sent.stored.envelope)
 
     def _take_answer(self, response: wire.SubmitResponse, source: str) -> Step | None:
-        """Applies a response to the oldest message. Returns a `Step` if it must be resent."""
+        """Applies a response to the oldest pending message. Returns a retry decision (`Step`) if
+        the message must be resent.
+        """
         sent = self._unanswered[0]
         codes = codes_of(response)
         if not codes:
@@ -257,7 +260,9 @@ class SubmitStream(Delivery[MessageOutcome]):
         source: str,
         lookup: Lookup,
     ) -> None:
-        """Confirms a message's rejections with a second node before resolving it."""
+        """Confirms a message's rejections with a second node before reporting the message's
+        outcome.
+        """
         try:
             for envelope, verdict in zip(split(outcome.message), outcome, strict=False):
                 if is_done(verdict) or (isinstance(verdict, Refused) and is_broken(envelope)):
@@ -272,7 +277,9 @@ class SubmitStream(Delivery[MessageOutcome]):
 
 
 def codes_of(response: wire.SubmitResponse) -> set[int]:
-    """Returns the distinct envelope codes in a response, or none if it is malformed."""
+    """Returns the distinct status codes of the envelopes in a response. The result is empty if the
+    response is malformed.
+    """
     if len(response.outcomes) % OUTCOME.size:
         return set()
     if response.results:

@@ -80,14 +80,18 @@ class Submitter(Delivery[Receipt]):
         return await self.begin(stored, deadline_s)
 
     def begin(self, stored: Sendable, deadline_s: float | None) -> Awaitable[Receipt]:
-        """Like `submit`, but avoids a coroutine. Await the result immediately."""
+        """Starts submitting an envelope like `submit`, without the overhead of a coroutine. The
+        caller must await the result immediately.
+        """
         give_up_at = self.give_up_at(stored, deadline_s)
         if self._queued_bytes >= limits.MAX_QUEUED_BYTES:
             return self._enqueue_later(stored, give_up_at)
         return self.enqueue(stored, give_up_at)
 
     def enqueue(self, stored: Sendable, give_up_at: float) -> asyncio.Future[Receipt]:
-        """Queues an envelope regardless of the size limit. `give_up_at` is event loop time."""
+        """Queues an envelope even if the queue is full. `give_up_at` is the deadline, in event loop
+        time.
+        """
         future: asyncio.Future[Receipt] = asyncio.Future()
         waiting = Waiting(stored, future, give_up_at, is_lone=self._pool.is_lone)
         if self._closed:
@@ -137,7 +141,8 @@ class Submitter(Delivery[Receipt]):
         return len(self._deliveries) - len(self._parked) >= limits.MESSAGES_IN_FLIGHT
 
     def _park_if_overloaded(self, batch: list[Waiting[Receipt]]) -> None:
-        """Frees the window slot of a small batch that is backing off after OVERLOADED.
+        """Stops counting a small batch against the limit on in-flight messages while it backs off
+        after OVERLOADED.
 
         The cause may be one signer's quota, which must not delay other signers' envelopes.
         """
@@ -224,7 +229,7 @@ class Submitter(Delivery[Receipt]):
     async def _confirm(
         self, waiting: Waiting[Receipt], verdict: Verdict | None, source: str, step: Step
     ) -> None:
-        """Resolves an envelope whose outcome is in doubt by querying other nodes."""
+        """Queries other nodes to determine the outcome of an envelope that is in doubt."""
         if waiting.future.done():
             return
         found = await self._lookup(waiting.stored, verdict, source)

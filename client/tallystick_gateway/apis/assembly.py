@@ -22,7 +22,9 @@ _CHUNK_ONLY: Final = frozenset({"choices", "usage", "obfuscation", "prompt_progr
 
 
 class _Fragments(list[str]):
-    """A string that is joined only at the end, because repeated concatenation is quadratic."""
+    """The pieces of a streamed string, joined only at the end because repeated concatenation takes
+    quadratic time.
+    """
 
 
 class Assembly:
@@ -31,7 +33,7 @@ class Assembly:
         self._choices: dict[int, Json] = {}
 
     def add(self, chunk: Json) -> None:
-        """Adds a chunk whose choices have valid indexes."""
+        """Merges a stream chunk into the response. The chunk's choices must have valid indexes."""
         for name, value in chunk.items():
             if name not in _CHUNK_ONLY and (not self._head.get(name) or type(value) is dict):
                 self._head[name] = value
@@ -40,7 +42,7 @@ class Assembly:
             _merge(choice, {name: value for name, value in part.items() if name != "usage"})
 
     def response(self, *, is_chat: bool) -> Json:
-        """Returns the response, without its usage."""
+        """Returns the assembled response, without its `usage` object."""
         choices = []
         for index, parts in sorted(self._choices.items()):
             choice = {"logprobs": None, "finish_reason": None, **_joined(parts), "index": index}
@@ -102,7 +104,9 @@ def _is_text_part(part: Json) -> bool:
 
 
 def _continued_call(calls: list[Any], part: Json) -> Json | None:
-    """Returns the tool call that a fragment continues; None if it starts a new one."""
+    """Returns the tool call that a streamed fragment continues, or None if the fragment starts a
+    new call.
+    """
     call_id, index, name = part.get("id"), part.get("index"), _tool_name(part)
     for call in reversed(objects_in(calls)):
         if index is not None and call.get("index") not in (index, None):

@@ -1,4 +1,6 @@
-"""What all APIs share: the parsed request, and the interface for reading a response."""
+"""The base classes of the gateway's APIs: the parsed request, and the interface for reading a
+response.
+"""
 
 import re
 from abc import ABC, abstractmethod
@@ -39,7 +41,9 @@ _GENERATED: Final = frozenset(
 
 
 def _template_arguments(builder: Builder, value: object, path: str) -> object:
-    """Keeps the variables for a chat template, but nothing that would replace the template."""
+    """Keeps a request's chat template variables, except any that would replace the template
+    itself.
+    """
     allowed = dict.fromkeys(as_object(value).keys() - _TEMPLATE_ARGUMENTS, schema.template_option)
     return builder.rebuild(value, allowed, path)
 
@@ -51,7 +55,9 @@ def _logprobs(_: Builder, value: object, path: str) -> object:
 
 
 def _grammar(_: Builder, value: object, path: str) -> object:
-    """Refuses token ids in a grammar: llama.cpp aborts on one that is not valid UTF-8."""
+    """Rejects token IDs in a request's grammar, because llama.cpp aborts on a token that is not
+    valid UTF-8.
+    """
     if type(value) is not str or re.search(r"<\[\s*[0-9]", value):
         raise schema.expected(path, "a grammar without token ids")
     return value
@@ -88,7 +94,7 @@ SAMPLING: Final[Schema] = {
 
 @dataclass(slots=True)
 class Request:
-    """A client's request, rebuilt for the model server.
+    """A client's request, validated and reduced to the fields that may be sent to the model server.
 
     Attributes:
         api: Its API.
@@ -126,11 +132,13 @@ class Request:
 
     @property
     def output_bound(self) -> int:
-        """The most output tokens of all choices together."""
+        """The maximum number of output tokens, summed over all choices."""
         return (self.cap + self.thinking_tokens) * self.choices
 
     def prompt_bound(self, content_tokens: int | None = None) -> int:
-        """Returns the most prompt tokens. Without a count, each byte may be a token."""
+        """Returns an upper bound on the prompt's tokens. Without `content_tokens`, assumes one
+        token per byte.
+        """
         return (
             (self.size_bytes if content_tokens is None else content_tokens)
             + limits.TEMPLATE_TOKENS
@@ -139,7 +147,9 @@ class Request:
         )
 
     def prompt_estimate(self, content_tokens: int | None = None) -> int:
-        """Returns the prompt's tokens at the fixed rates, or given the tokens of its text."""
+        """Estimates the prompt's token count from `content_tokens` if given, or else from a fixed
+        number of bytes per token.
+        """
         prompt = self.prompt
         if content_tokens is None:
             size = prompt.text_bytes + prompt.label_bytes + len(self.extras_json)
@@ -149,7 +159,9 @@ class Request:
 
     @property
     def extras_json(self) -> str:
-        """Tools and whatever else a chat template may render, as JSON."""
+        """The tool definitions and other request values that a chat template may add to the prompt,
+        as JSON.
+        """
         return dumps(self.prompt.extras).decode() if self.prompt.extras else ""
 
     @property
@@ -167,7 +179,7 @@ class Request:
 
 
 class Api(ABC):
-    """One API: how its requests are rebuilt, and its responses read.
+    """One API that the gateway serves. Defines how to validate its requests and read its responses.
 
     Attributes:
         path: Its path below `/v1`.
@@ -191,7 +203,7 @@ class Api(ABC):
         self._schema = {**self.rules, **self._reserved}
 
     def parse(self, given: Json, routes: Mapping[str, Route]) -> Request:
-        """Rebuilds a request.
+        """Validates a client's request and rebuilds it from the allowed fields.
 
         Raises:
             ApiError: The model is not sold here, or a field is invalid or unsupported.
@@ -224,7 +236,8 @@ class Api(ABC):
         return request
 
     def complete(self, request: Request, given: Json) -> None:
-        """Reads what the rules cannot. By default, it refuses several choices.
+        """Finishes parsing a request after the per-field rules have run. By default, rejects
+        requests for more than one choice.
 
         Raises:
             ApiError: A field is invalid or unsupported.
@@ -234,7 +247,9 @@ class Api(ABC):
             raise schema.unsupported(name, "Send one request for each response.")
 
     def upstream_body(self, request: Request, cap: int | None, *, stream: bool) -> Json:
-        """Returns the request for the model server; a `cap` of None leaves the cap out."""
+        """Returns the request body for the model server. `cap` is the output token limit, or None
+        to omit the limit.
+        """
         body = dict(request.fields)
         if cap:
             body[self.cap_field] = cap
@@ -245,7 +260,9 @@ class Api(ABC):
         return body
 
     def forwarded_headers(self, _: Mapping[str, str], /) -> dict[str, str]:
-        """Returns the client's headers that the model server gets. By default, none."""
+        """Returns the client's headers to forward to the model server. By default, none are
+        forwarded.
+        """
         return {}
 
     @abstractmethod
@@ -273,7 +290,9 @@ def model_not_found(model: str) -> ApiError:
 
 
 def _check_tool_choice(given: Json, builder: Builder, fields: Json) -> None:
-    """Refuses a `tool_choice` that needs a dropped tool, and removes what has lost its meaning."""
+    """Rejects a `tool_choice` that requires a tool the gateway dropped, and removes tool settings
+    that no longer apply.
+    """
     if "tools" not in fields or len(fields["tools"]) == len(given["tools"]):
         return
     kept = {str(each.get("type")) for each in fields["tools"]}
@@ -311,7 +330,7 @@ def _check_tool_choice(given: Json, builder: Builder, fields: Json) -> None:
 
 @dataclass(frozen=True, slots=True)
 class Summary:
-    """What a response says about its charge.
+    """The usage, cost and charge details that the gateway reports in a response.
 
     `cost` is a decimal number, and `details` is the response's `tallystick` object.
     """
@@ -330,7 +349,8 @@ class Summary:
 
 
 class Reader(ABC):
-    """Reads one upstream response, feeds its tracker, and writes what the client gets.
+    """Reads one model server response, reports its usage to the usage tracker, and builds the
+    client's response.
 
     A stream goes through `read_event`, and anything else through `read_body`. If the client did not
     ask for a stream, the events are assembled into a body.
@@ -351,7 +371,7 @@ class Reader(ABC):
         self._usage: Json = {}  # the latest that the server sent
 
     def read_event(self, _: bytes, /) -> bytes:
-        """Reads an event's data, and returns what a streaming client gets for it now.
+        """Reads one stream event's data, and returns the bytes to send to a streaming client now.
 
         Raises:
             UpstreamError: The event is an error, or is malformed.
@@ -360,14 +380,15 @@ class Reader(ABC):
 
     @abstractmethod
     def read_body(self, data: bytes) -> bytes:
-        """Reads a whole response, and returns the events for a client that wanted a stream.
+        """Reads a non-streaming response, and converts it to events for a client that requested a
+        stream.
 
         Raises:
             UpstreamError: The response is an error, or is malformed.
         """
 
     def end_stream(self, _: Summary, /) -> bytes:
-        """Returns the last events of a complete stream."""
+        """Returns the closing events to send after a stream has completed normally."""
         return b""
 
     def fail_stream(self, _: ApiError, __: Json, /) -> bytes:
@@ -375,10 +396,14 @@ class Reader(ABC):
         return b""
 
     def cut(self) -> None:  # noqa: B027 - optional
-        """Notes that the client gets neither the latest event nor any later one."""
+        """Records that the stream is cut off, so that the client receives neither the latest event
+        nor any later one.
+        """
 
     def cut_stream(self, error: ApiError, summary: Summary) -> bytes:
-        """Returns the last events of a stream that has outgrown its hold."""
+        """Returns the closing events of a stream that is cut off because its cost exceeds its
+        hold.
+        """
         return self.fail_stream(error, summary.details)
 
     def response(self) -> Json:
@@ -386,7 +411,9 @@ class Reader(ABC):
         return self._body
 
     def response_body(self, summary: Summary, paid_share: float = 1.0) -> bytes:
-        """Returns the whole response with its cost, and only the share of output that was paid."""
+        """Returns the full response body with its cost, truncating the output to the fraction that
+        was paid for.
+        """
         body = self.response()
         if paid_share < 1:
             body = self._truncated(body, paid_share)
@@ -397,7 +424,9 @@ class Reader(ABC):
 
     @abstractmethod
     def _truncated(self, body: Json, share: float) -> Json:
-        """Returns a response with a share of its output, marked as cut off by the cap."""
+        """Returns the response with only the fraction `share` of its output, marked as having
+        reached the output token limit.
+        """
 
     def _usage_object(self, summary: Summary) -> Json:
         """Returns the charged usage in this API's format."""
@@ -414,7 +443,9 @@ class Reader(ABC):
         }
 
     def _final_usage(self, summary: Summary) -> Json:
-        """Returns the server's usage object if it is what was charged, with the gateway's cost."""
+        """Returns the `usage` object for the client, with the gateway's cost added. Reuses the
+        model server's object if it matches the charge.
+        """
         is_own = self._usage and self._tracker.is_single_report
         usage = without_cost(self._usage) if is_own else self._usage_object(summary)
         return {**usage, "cost": Verbatim(summary.cost.encode())}
@@ -441,7 +472,9 @@ def generated_text(value: object, name: str = "") -> str:
 
 
 def logprob_tokens(logprobs: object) -> str:
-    """Returns the text of log probabilities, which can carry tokens that the content withholds."""
+    """Returns the text of the tokens in `logprobs`, which can include tokens that the response's
+    content omits.
+    """
     fields = as_object(logprobs)
     tokens = [each.get("token") for each in objects_in(fields.get("content") or logprobs)]
     if type(fields.get("tokens")) is list:
@@ -450,7 +483,7 @@ def logprob_tokens(logprobs: object) -> str:
 
 
 def shortened(value: Any, share: float, name: str = "") -> Any:  # noqa: ANN401 - any JSON
-    """Returns a part of a response with only a share of each generated text."""
+    """Returns a part of a response with each generated text truncated to the given fraction."""
     if type(value) is str and name in _GENERATED:
         words = _WORD.findall(value)  # tokens follow words in some texts, and characters in others
         by_words = "".join(words[: int(len(words) * share)]) if len(words) > 1 else value

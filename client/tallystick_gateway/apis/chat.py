@@ -1,4 +1,4 @@
-"""OpenAI's chat completions, and the parts that its text completions share with them."""
+"""OpenAI's Chat Completions API, and the code that it shares with the text completions API."""
 
 from typing import ClassVar, Final
 
@@ -81,7 +81,9 @@ _TOOL: Final = schema.tagged(
 
 
 def _message(builder: Builder, value: object, path: str) -> object:
-    """Keeps `content: null`, which marks a message with only tool calls, and templates expect."""
+    """Rebuilds a chat message, keeping `content: null`, which chat templates expect in a message
+    that has only tool calls.
+    """
     if type(value) is dict and value.get("content", "") is None:
         rest = {name: each for name, each in value.items() if name != "content"}
         return {**as_object(_MESSAGE(builder, rest, path)), "content": None}
@@ -124,7 +126,9 @@ class ChoicesApi(Api):
         request.wants_running_usage = schema.boolean(stream_options, "continuous_usage_stats")
 
     def upstream_body(self, request: Request, cap: int | None, *, stream: bool) -> Json:
-        """Also asks for the usage of a stream."""
+        """Returns the request body for the model server, asking it to report usage if the response
+        is streamed.
+        """
         body = super().upstream_body(request, cap, stream=stream)
         if stream:
             body["stream_options"] = {"include_usage": True}
@@ -157,7 +161,9 @@ class Chat(ChoicesApi):
     }
 
     def complete(self, request: Request, given: Json) -> None:
-        """Also adds DashScope's thinking budget to the hold, because it is outside the cap."""
+        """Finishes parsing a request, and adds DashScope's thinking budget to the hold because the
+        output token limit does not include it.
+        """
         super().complete(request, given)
         if given.get("thinking_budget") not in (None, 0, -1):
             budget = min(schema.integer(given, "thinking_budget") or 0, request.route.max_output)
@@ -220,7 +226,8 @@ class ChatReader(Reader):
         return self._forward(body, finishes=True)
 
     def count(self, chunk: Json, *, is_whole: bool = False) -> bool:
-        """Feeds a chunk or a whole response to the tracker. Returns whether a choice finishes.
+        """Passes a chunk or a whole response to the usage tracker, and returns whether any choice
+        has finished.
 
         Raises:
             UpstreamError: It is an error, or is malformed.
@@ -267,7 +274,7 @@ class ChatReader(Reader):
         self._ended = self._released[: self._released_before]
 
     def cut_stream(self, _: ApiError, summary: Summary) -> bytes:
-        """Ends each choice as if it had reached the cap."""
+        """Returns events that end each choice as if it had reached the output token limit."""
         nothing: Json = {"delta": {}} if self.is_chat else {"text": ""}
         choices = (choice for chunk in self._ended or () for choice in chunk["choices"])
         ended = {each.get("index") or 0 for each in choices if each.get("finish_reason")}

@@ -22,7 +22,9 @@ class Completions(ChoicesApi):
     }
 
     def complete(self, request: Request, given: Json) -> None:
-        """Also multiplies the choices by the prompts."""
+        """Finishes parsing a request, and multiplies the number of choices by the number of
+        prompts.
+        """
         super().complete(request, given)
         request.prompts = request.prompt.messages
         request.choices *= request.prompts

@@ -1,4 +1,6 @@
-"""Embeddings and reranking. Both charge only their input, on routes with `max_output = 0`."""
+"""The embeddings and rerank APIs. Both charge only for input tokens, and serve models configured
+with `max_output = 0`.
+"""
 
 import re
 from contextlib import suppress
@@ -38,7 +40,7 @@ class Embeddings(Api):
     }
 
     def complete(self, request: Request, _: Json) -> None:
-        """Bounds the number of inputs."""
+        """Finishes parsing a request, and enforces the limit on the number of inputs."""
         if request.prompt.messages > limits.MAX_INPUTS:
             raise schema.expected(self.required[0], f"at most {limits.MAX_INPUTS:,} items")
 
@@ -58,7 +60,9 @@ class Rerank(Embeddings):
     }
 
     def complete(self, request: Request, given: Json) -> None:
-        """Also counts the query once for each document, as the model reads it."""
+        """Finishes parsing a request, and counts the query once per document because the model
+        reads it with each one.
+        """
         super().complete(request, given)
         repeats, query = request.prompt.messages - 1, request.fields["query"]
         request.prompt.texts += [query] * repeats
@@ -103,7 +107,9 @@ class InputOnlyReader(Reader):
 
 
 def _parse_around_vectors(data: bytes) -> Json:
-    """Parses a response except for its `data`: millions of floats would block the event loop."""
+    """Parses a response but skips its `data` field, because parsing millions of floats would block
+    the event loop.
+    """
     found, end = _DATA.search(data, 0, 4_096), data.rfind(b"]") + 1
     if found is not None and data.find(b'"usage"', found.end(), end) < 0 < end - found.end():
         with suppress(UpstreamError):  # the last array was not that of `data`

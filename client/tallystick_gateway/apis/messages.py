@@ -116,7 +116,9 @@ def _tool(builder: Builder, value: object, path: str) -> object:
 
 
 def _context_edit(builder: Builder, value: object, path: str) -> object:
-    """Keeps edits that clear context. Compaction runs the model once more, beyond the hold."""
+    """Keeps context edits that clear content and drops the others, because compaction runs the
+    model again at a cost that the hold does not cover.
+    """
     if str(as_object(value).get("type")).startswith("clear_"):
         return option(builder, value, path)
     return builder.drop(path)
@@ -150,7 +152,9 @@ class Messages(Api):
     }
 
     def upstream_body(self, request: Request, cap: int | None, *, stream: bool) -> Json:
-        """Also keeps the thinking budget below a cap that the gateway has lowered."""
+        """Returns the request body for the model server, keeping the thinking budget below the
+        output token limit if the gateway lowered that limit.
+        """
         cap = cap or request.cap  # this API requires one
         body = super().upstream_body(request, cap, stream=stream)
         budget = as_object(body.get("thinking")).get("budget_tokens")
@@ -161,7 +165,9 @@ class Messages(Api):
         return body
 
     def forwarded_headers(self, headers: Mapping[str, str]) -> dict[str, str]:
-        """Returns the API version, and the beta flags that change no price."""
+        """Returns the headers to forward: the API version, and the beta flags that do not affect
+        the price.
+        """
         version = headers.get("anthropic-version", "")
         found = {"anthropic-version": version if _HEADER_VALUE.fullmatch(version) else _VERSION}
         flags = (each.strip() for each in headers.get("anthropic-beta", "").split(","))
@@ -174,7 +180,7 @@ class Messages(Api):
         return MessageReader(request, tracker)
 
     def error_body(self, error: ApiError) -> Json:
-        """Returns an error in Anthropic's format, with the code besides."""
+        """Returns an error body in Anthropic's format, with an additional `code` field."""
         default = "api_error" if error.status >= 500 else "invalid_request_error"
         kind, message = _ERROR_TYPES.get(error.status, default), error.message
         if error.code == CONTEXT_LENGTH and _TOO_LONG not in message:
@@ -183,7 +189,9 @@ class Messages(Api):
 
 
 class MessageReader(Reader):
-    """Reads a message. Its `message_delta` event has the usage, and waits for the charge."""
+    """Reads an Anthropic Messages response. The `message_delta` event carries the usage, so it is
+    held back until the call is charged.
+    """
 
     def __init__(self, request: Request, tracker: UsageTracker) -> None:
         super().__init__(request, tracker)
@@ -258,7 +266,9 @@ class MessageReader(Reader):
                 deltas.append(part)
 
     def _add_usage(self, usage: object) -> None:
-        """Adds an event's counts, which are cumulative, and which may leave the prompt out."""
+        """Records the token counts in a stream event. They are cumulative, and may omit the prompt
+        tokens.
+        """
         counts = {name: value for name, value in as_object(usage).items() if value is not None}
         if self._usage and not any(counts.get(name) for name in _PROMPT_FIELDS):
             counts = {name: value for name, value in counts.items() if name not in _PROMPT_FIELDS}

@@ -47,7 +47,9 @@ def _other_item(builder: Builder, kind: str, path: str) -> object:
 
 
 def _only_empty(builder: Builder, value: object, path: str) -> object:
-    """Keeps the empty `annotations` and `logprobs` that strict servers require in output text."""
+    """Keeps `annotations` or `logprobs` only if empty, because strict model servers require these
+    fields in output text.
+    """
     return value if value == [] else builder.drop(path)
 
 
@@ -154,7 +156,7 @@ class Responses(Api):
     }
 
     def complete(self, request: Request, given: Json) -> None:
-        """Also turns storage off."""
+        """Finishes parsing a request, and tells the model server not to store the response."""
         super().complete(request, given)
         request.fields["store"] = False
 
@@ -163,7 +165,9 @@ class Responses(Api):
 
 
 class ResponseReader(Reader):
-    """Reads a response. The last event contains all of it, and waits for the charge."""
+    """Reads a Responses API response. The last event repeats the whole response, and is held back
+    until the call is charged.
+    """
 
     def __init__(self, request: Request, tracker: UsageTracker) -> None:
         super().__init__(request, tracker)

@@ -18,7 +18,8 @@ _SHOWN_CHARACTERS: Final = 64
 
 
 class Builder:
-    """What the rules have found in one request.
+    """Collects the prompt content and dropped fields of one request while the per-field rules
+    rebuild it.
 
     Attributes:
         route: The requested route.
@@ -44,7 +45,7 @@ class Builder:
         self.dropped: dict[str, None] = {}
 
     def drop(self, path: str) -> object:
-        """Notes a dropped field, and returns `DROP`."""
+        """Records that a request field was dropped, and returns the `DROP` sentinel."""
         self.dropped[path] = None
         return DROP
 
@@ -66,7 +67,7 @@ class Builder:
         return result
 
     def add_image(self, data: object, path: str, *, prefix: str = "data:image/") -> str:
-        """Counts an image that is in the request itself.
+        """Counts an image that is embedded in the request.
 
         Raises:
             ApiError: The route takes no images, or the server would have to fetch this one.
@@ -89,17 +90,19 @@ def expected(path: str, what: str) -> ApiError:
 
 
 def unsupported(path: str, remedy: str) -> ApiError:
-    """Returns the error for a field that would change the cost or the meaning if dropped."""
+    """Returns the error for an unsupported field that cannot be dropped without changing the
+    request's cost or meaning.
+    """
     return invalid_request(path, f"{path} is not supported. {remedy}", "unsupported_parameter")
 
 
 def unsupported_content(path: str, remedy: str) -> ApiError:
-    """Returns the error for content whose tokens the gateway cannot bound."""
+    """Returns the error for content whose maximum token count the gateway cannot determine."""
     return invalid_request(path, f"Unsupported content in {path}. {remedy}", "unsupported_content")
 
 
 def text(builder: Builder, value: object, path: str) -> str:
-    """Rule for a string that the model reads."""
+    """Validates a string field that the model reads, and counts it as prompt text."""
     if type(value) is not str:
         raise expected(path, "a string")
     builder.texts.append(value)
@@ -108,7 +111,7 @@ def text(builder: Builder, value: object, path: str) -> str:
 
 
 def label(builder: Builder, value: object, path: str) -> str:
-    """Rule for a role, an id or a name."""
+    """Validates a field that holds a role, an ID or a name."""
     if type(value) is not str:
         raise expected(path, "a string")
     builder.labels.append(value)
@@ -117,39 +120,51 @@ def label(builder: Builder, value: object, path: str) -> str:
 
 
 def extra(builder: Builder, value: object, _: str) -> object:
-    """Rule for any JSON that a chat template may render."""
+    """Accepts any JSON value that a chat template may add to the prompt, and records it for token
+    counting.
+    """
     if value:
         builder.extras.append(value)
     return value
 
 
 def option(_: Builder, value: object, __: str) -> object:
-    """Rule for a setting that the model does not read. It counts only towards the hold."""
+    """Accepts a request setting that is not part of the prompt. Its size affects the hold but not
+    the charge.
+    """
     return value
 
 
 def template_option(builder: Builder, value: object, path: str) -> object:
-    """Rule for a setting that servers pass to the chat template. A long one counts as prompt."""
+    """Accepts a request setting that model servers pass to the chat template. A long value is
+    counted as part of the prompt.
+    """
     return value if len(dumps(value)) <= _SHORT_OPTION_BYTES else extra(builder, value, path)
 
 
 def tag(_: Builder, value: object, __: str) -> object:
-    """Rule for a `type` that `tagged` has checked."""
+    """Accepts a `type` field, which `tagged` has already validated."""
     return value
 
 
 def ignored(*_: object) -> object:
-    """Rule for a field that the API reads separately, and does not forward as it is."""
+    """Omits a field from the forwarded request, because the API class handles that field
+    separately.
+    """
     return DROP
 
 
 def options(names: str) -> dict[str, Rule]:
-    """Returns the rule `option` for each name in a space-separated list."""
+    """Returns a schema that applies the `option` rule to each field name in a space-separated
+    list.
+    """
     return dict.fromkeys(names.split(), option)
 
 
 def refuse(remedy: str, *harmless: object) -> Rule:
-    """Returns a rule that drops a field with a harmless value, and refuses any other."""
+    """Returns a field rule that drops the field if its value is harmless, and rejects the request
+    otherwise.
+    """
 
     def rule(builder: Builder, value: object, path: str) -> object:
         if value not in harmless:
@@ -174,14 +189,16 @@ def array(item: Rule) -> Rule:
 
 
 def text_or(other: Rule, as_text: Rule = text) -> Rule:
-    """Returns a rule for a string, or else for what `other` accepts."""
+    """Returns a field rule that accepts a string, and passes any other value to the rule
+    `other`.
+    """
     return lambda builder, value, path: (as_text if type(value) is str else other)(
         builder, value, path
     )
 
 
 def tagged(schemas: Mapping[str, Schema], otherwise: Rule, default: str = "") -> Rule:
-    """Returns a rule for an object whose `type` selects its schema.
+    """Returns a field rule that validates an object with the schema that its `type` selects.
 
     Args:
         schemas: By type, without the field `type`.
@@ -213,7 +230,7 @@ def drop_type(builder: Builder, kind: str, path: str) -> object:
 
 
 def conversation(item: Rule) -> Rule:
-    """Returns a rule for a non-empty array of messages."""
+    """Returns a field rule that accepts a non-empty array of messages."""
     rebuild = array(item)
 
     def rule(builder: Builder, value: object, path: str) -> object:
@@ -226,7 +243,7 @@ def conversation(item: Rule) -> Rule:
 
 
 def message(schema: Schema) -> Rule:
-    """Returns a rule for an object that must have a role."""
+    """Returns a field rule that accepts a message object, which must have a role."""
 
     def rule(builder: Builder, value: object, path: str) -> object:
         if type(value) is not dict or type(value.get("role")) is not str:
@@ -237,7 +254,9 @@ def message(schema: Schema) -> Rule:
 
 
 def inputs(builder: Builder, value: Any, path: str) -> object:  # noqa: ANN401 - any JSON
-    """Rule for a string, an array of token numbers, or an array of either."""
+    """Validates and counts an input field: a string, an array of token IDs, or an array of
+    either.
+    """
     is_single = type(value) is not list or (value and type(value[0]) is int)
     for each in [value] if is_single else value or [None]:
         if type(each) is list and each and set(map(type, each)) == {int}:

@@ -67,5 +67,5 @@ def data_event(value: object) -> bytes:
 
 
 def named_event(value: Json) -> bytes:
-    """Serializes an event that is named after its `type`."""
+    """Serializes a server-sent event, using its `type` field as the event name."""
     return b"event: " + dumps(value["type"])[1:-1] + b"\ndata: " + dumps(value) + b"\n\n"

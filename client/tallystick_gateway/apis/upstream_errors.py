@@ -1,4 +1,5 @@
-"""Turns a model server's error into the client's, with the same meaning and without secrets.
+"""Converts a model server's errors to errors for the client, keeping their meaning and removing
+secrets.
 
 Errors about the request keep their status, code and message. Errors about the provider's own key or
 credit become a plain 502, because the client can do nothing about them and must not see them.
@@ -79,7 +80,7 @@ def upstream_error(
 
 
 def broke_off() -> UpstreamError:
-    """Returns the error for a response that stopped without an end."""
+    """Returns the error for a model server response that ended before it was complete."""
     return UpstreamError(502, "upstream_unavailable", "The model server broke off its response.")
 
 
@@ -91,7 +92,9 @@ def _status_of(error: Json, code: str | None, kind: str | None) -> int:
 
 
 def _name(route: Route, value: object) -> str | None:
-    """Returns a code or a field's name, if it looks like one. These are safe to log."""
+    """Returns a value only if it looks like an error code or a field name, which makes it safe to
+    log.
+    """
     if type(value) is not str or not _CODE.fullmatch(value) or _KEY.search(value):
         return None
     return None if route.secret and route.secret in value else value

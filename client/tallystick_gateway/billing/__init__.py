@@ -1,1 +1,1 @@
-"""Counts tokens, prices them, and charges them under holds. Nothing here knows HTTP."""
+"""Counts and prices tokens, and charges the cost to holds. This package is independent of HTTP."""

@@ -116,7 +116,9 @@ class Hold:
         return self._pricing.bill(usage, self._created_at_ns)[0]
 
     async def cover(self, usage: Usage) -> bool:
-        """Extends the hold if a usage costs more than it holds. Returns whether it is covered."""
+        """Increases the hold if a usage costs more than the reserved amount. Returns whether the
+        hold now covers the cost.
+        """
         missing = self.cost(usage) - self.amount
         if missing <= 0:
             return True
@@ -133,7 +135,7 @@ class Hold:
         return True
 
     def record(self, used: Used) -> None:
-        """Writes the usage so far to the journal, so that it is charged even after a crash.
+        """Writes the usage so far to the journal on disk, so that it is charged even after a crash.
 
         Raises:
             JournalFull: It was not written. Serve no more.
@@ -141,17 +143,19 @@ class Hold:
         self._holds.journal.record(self.id, Used(self._pricing.fit(used.usage), used.source))
 
     def record_more(self, output_tokens: int) -> None:
-        """Like `record`, for the same usage plus estimated output."""
+        """Writes to the journal the estimated output produced since the last call to `record`."""
         if Meter.OUTPUT in self._pricing.meters:
             self._holds.journal.record_more(self.id, output_tokens)
 
     @property
     def recorded(self) -> Used | None:
-        """The usage that the journal has."""
+        """The call's usage as last written to the journal."""
         return self._holds.journal.open_holds[self.id].used
 
     async def settle(self, used: Used | None) -> Charge:
-        """Charges a usage, at most the hold, and releases the rest. None makes the call free."""
+        """Captures the cost of `used`, up to the hold's amount, and releases the rest. If `used` is
+        None, the call is free.
+        """
         if used is not None:
             try:
                 amount, served = self._pricing.bill(used.usage, self._created_at_ns)
@@ -178,12 +182,16 @@ class Hold:
 
 
 class Holds:
-    """The holds of one gateway. `uncharged` counts the calls that the ledger refused to charge."""
+    """Manages one gateway's holds. `uncharged` counts the calls whose charge the ledger
+    rejected.
+    """
 
     def __init__(
         self, client: AsyncClient, account: AccountId, journal: Journal, queue: WaitQueue
     ) -> None:
-        """`client` signs with a METER key of the provider, who owns `account`."""
+        """Creates the hold manager. `client` must sign with a METER key of the provider that owns
+        `account`.
+        """
         self.client = client
         self.account = account
         self.journal = journal
@@ -204,11 +212,11 @@ class Holds:
 
     @property
     def ending(self) -> int:
-        """How many holds wait for the ledger to end them."""
+        """The number of holds whose capture or release is still pending on the ledger."""
         return max(0, len(self.journal.open_holds) - len(self._active))
 
     def held_for(self, account: AccountId) -> int:
-        """Returns how much of an account the running calls hold."""
+        """Returns the amount of an account's funds that is on hold for running calls."""
         return sum(x.amount for x in self._active.values() if x.payer.account == account)
 
     async def reserve(self, payer: Payer, pricing: Pricing, amount: int) -> Hold:
@@ -274,7 +282,7 @@ class Holds:
         return Hold(self, created.id, payer, pricing, created.receipt.timestamp_ns, amount)
 
     async def accept(self, payment: X402Payment, pricing: Pricing) -> Hold:
-        """Submits an x402 payment, whose account and terms the caller has checked.
+        """Submits an x402 payment. The caller must already have checked its account and terms.
 
         Raises:
             PaymentRefused: It was used before, or names another principal than its signer's.
@@ -307,7 +315,7 @@ class Holds:
         return hold
 
     async def _submit(self, payment: X402Payment) -> Receipt:
-        """Returns the receipt of a payment whose hold is open.
+        """Submits an x402 payment, and returns its receipt if the payment's hold is open.
 
         The hold's id depends on the signer's principal, which the payer only claims. A false claim
         shows in the hold's creation time, because no two records have the same timestamp.
@@ -323,7 +331,9 @@ class Holds:
         return receipt
 
     async def _release_payment(self, payment: X402Payment) -> None:
-        """Releases the hold of an unserved payment, as soon as it appears on the ledger."""
+        """Releases the hold of an x402 payment whose call was not served, as soon as the hold
+        appears on the ledger.
+        """
         pause_s, now_ns = limits.FIRST_PAUSE_S, time.time_ns()
         until_ns = min(payment.valid_until_ns, now_ns + int(limits.HOLD_LIFE_S * _NS_PER_S))
         is_certain = False
@@ -356,7 +366,9 @@ class Holds:
     async def end(
         self, hold: Hold, capture: Callable[[], Awaitable[Receipt]] | None
     ) -> Receipt | None:
-        """Captures or releases a hold in the background; returns the receipt if it comes soon."""
+        """Captures or releases a hold in the background, and returns the receipt if it arrives
+        within a short wait.
+        """
 
         async def end() -> Receipt | None:
             receipt = await self._end_with_retries(hold.id, capture)
@@ -374,7 +386,8 @@ class Holds:
         _LOG.error("The hold %s was not charged: %s", hold.hex(), error)
 
     async def recover(self, *, release_orphans: bool = False) -> None:
-        """Ends the holds that an earlier process left open. Call it before the first `reserve`.
+        """Closes the holds that an earlier gateway process left open. Call this method before the
+        first `reserve`.
 
         Args:
             release_orphans: Release open holds even though there is no journal.
@@ -404,7 +417,9 @@ class Holds:
         self._spawn(self._renew_forever())
 
     async def close(self) -> None:
-        """Waits for pending charges. Those that take too long stay in the journal."""
+        """Waits for pending charges. Charges that take too long stay in the journal for the next
+        start.
+        """
         if self._endings:
             await asyncio.wait(self._endings, timeout=limits.CLOSE_WAIT_S)
         for task in self._tasks:
@@ -430,7 +445,7 @@ class Holds:
     async def _end_with_retries(
         self, hold: HoldId, capture: Callable[[], Awaitable[Receipt]] | None, until_ns: int = 0
     ) -> Receipt | None:
-        """Ends a hold, however many attempts that takes. Returns the receipt of the capture.
+        """Captures or releases a hold, retrying without limit. Returns the capture's receipt.
 
         A `capture` of None releases it. The ledger may still create the hold until `until_ns`.
         """
@@ -491,7 +506,8 @@ class Holds:
             raise Throttled(left_s)
 
     def _diagnose(self, error: BaseException, customer: bytes | None = None) -> None:
-        """Throttles the customer that signed a failed envelope, or checks on the ledger.
+        """Handles a failed envelope: throttles the customer if it exceeded its own quota, or checks
+        whether the ledger is available.
 
         Raises:
             Throttled: The error is about that customer's own quota.
@@ -534,7 +550,7 @@ class Holds:
         return task
 
     def _spawn_ending(self, work: Coroutine[Any, Any, _T]) -> "asyncio.Task[_T]":
-        """Starts a task that `close` waits for."""
+        """Starts a background task that closes a hold. `close` waits for the task."""
         task = self._spawn(work)
         self._endings.add(task)
         task.add_done_callback(self._endings.discard)

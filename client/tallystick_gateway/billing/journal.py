@@ -44,13 +44,15 @@ class Used:
 
     @property
     def is_estimate(self) -> bool:
-        """Whether any of it is not the model server's own count."""
+        """Whether any of the usage was estimated by the gateway rather than reported by the model
+        server.
+        """
         return self.source is not CaptureSource.PROVIDER_REPORTED
 
 
 @dataclass(slots=True)
 class OpenHold:
-    """A hold that may be open.
+    """A journal entry for a hold that may still be open on the ledger.
 
     Attributes:
         until_ns: Until when the ledger may still create it, in nanoseconds since 1970.
@@ -66,7 +68,7 @@ class OpenHold:
 
     @property
     def used(self) -> Used | None:
-        """What to charge; None for nothing."""
+        """The usage to charge to the hold, or None if there is nothing to charge."""
         if self.base is None or not self.more_output:
             return self.base
         usage = self.base.usage + Usage({Meter.OUTPUT: self.more_output})
@@ -74,10 +76,12 @@ class OpenHold:
 
 
 class Journal:
-    """The open holds of one gateway, in memory and on disk. `is_new` if there was no file."""
+    """Tracks one gateway's open holds, in memory and on disk. `is_new` is true if the journal file
+    did not exist.
+    """
 
     def __init__(self, path: Path) -> None:
-        """Reads the file if there is one. Call `compact` before the first write.
+        """Loads the journal file if it exists. Call `compact` before the first write.
 
         Raises:
             ConfigurationError: The file is unreadable or damaged.
@@ -94,7 +98,7 @@ class Journal:
 
     @property
     def open_holds(self) -> Mapping[HoldId, OpenHold]:
-        """A live view of the holds that may be open."""
+        """A live view of the holds that may still be open on the ledger."""
         return MappingProxyType(self._open)
 
     def compact(self) -> None:
@@ -155,7 +159,8 @@ class Journal:
         self._compact_if_due()
 
     def record_more(self, hold: HoldId, output_tokens: int) -> None:
-        """Records the estimated output since the latest `record`. This is the fast path.
+        """Records the estimated output since the last call to `record`, as a faster alternative to
+        that method.
 
         Raises:
             JournalFull: Nothing was recorded.
@@ -165,7 +170,9 @@ class Journal:
         self._compact_if_due()
 
     def remove(self, hold: HoldId) -> None:
-        """Forgets a hold that has ended. If the disk is full, the next start ends it again."""
+        """Removes a closed hold from the journal. If the disk is full, the gateway closes the hold
+        again at its next start.
+        """
         if self._open.pop(hold, None) is not None:
             with suppress(JournalFull):
                 self._append(f"done {hold.hex()}\n")
@@ -184,7 +191,7 @@ class Journal:
 
     @property
     def is_full(self) -> bool:
-        """Whether the latest write failed."""
+        """Whether the disk appears to be full, because the latest write to the journal failed."""
         return self._is_full
 
     def close(self) -> None:
@@ -253,7 +260,9 @@ class Journal:
 
 
 def _open_lines(hold: HoldId, entry: OpenHold, quotes: dict[str, int]) -> str:
-    """Returns the `open` line, after a `quote` line if `quotes` lacks its quote, which it adds."""
+    """Returns the journal's `open` line for a hold. If the hold's quote is not yet in `quotes`,
+    adds it there and prepends a `quote` line.
+    """
     line = f"open {hold.hex()} {entry.until_ns} "
     if not entry.quote:
         return f"{line}\n"

@@ -17,7 +17,7 @@ from tallystick_gateway import limits
 
 @dataclass(frozen=True, slots=True)
 class Payer:
-    """The customer behind a call.
+    """The customer that pays for a call.
 
     Attributes:
         account: The account that pays.
@@ -37,7 +37,7 @@ class Payer:
 
 @dataclass(frozen=True, slots=True)
 class Allowance:
-    """The most that a payer's next hold can be, in minor units.
+    """The largest amount that a payer's next hold can reserve, in minor units.
 
     `after_holds` is the same once the payer's running calls have released their holds. `source`
     names the bound for a message, such as "The available balance".
@@ -51,7 +51,8 @@ class Allowance:
 async def read_allowance(
     client: AsyncClient, payer: Payer, payee: AccountId, held: int
 ) -> Allowance | None:
-    """Returns the tightest bound that the gateway's keys may read; None if they can read none.
+    """Returns the most that a payer can reserve, based on the balance, limits or mandate that the
+    gateway can read. Returns None if none is readable.
 
     A SPEND key reads the balance and the limits. Under a mandate, only the mandate is readable.
     `client` signs with the provider's key, `payee` is the gateway's account, and `held` is what the

@@ -61,7 +61,8 @@ _PriceTable = dict[str, dict[Meter, int]]
 
 @dataclass(slots=True)
 class Pricing:
-    """The prices of one call, from the quote that its hold's terms name, or else the rate card.
+    """The prices for one call. They come from the quote in the hold's terms if there is one, or
+    else from the rate card.
 
     `meters` are those that have a price. If `is_redeemed`, the ledger has the quote, so holds need
     not carry it. `quote_hex` is for the journal, and empty for a rate card.
@@ -78,7 +79,9 @@ class Pricing:
         self.quote_hex = "" if self.quote is None else self.quote.hex()
 
     def fit(self, usage: Usage) -> Usage:
-        """Returns the same usage in meters that have a price."""
+        """Returns the usage with each unpriced meter's count moved to the broader meter that has a
+        price.
+        """
         if Meter.REQUEST not in self.meters and all(meter in self.meters for meter, _ in usage):
             return usage
         counts: dict[Meter, int] = {}
@@ -93,7 +96,8 @@ class Pricing:
         return Usage(counts)
 
     def bill(self, usage: Usage, at_ns: int) -> tuple[int, ServedUsage]:
-        """Returns the cost of a usage under a hold from `at_ns`, and the usage as a CAPTURE has it.
+        """Returns the cost of a usage for a hold created at `at_ns`, and the usage in the form that
+        a CAPTURE record needs.
 
         Raises:
             Unpriced: The rate card has a gap there.
@@ -105,7 +109,9 @@ class Pricing:
         return 0 if self.quote is None else self.quote.price(self.terms.model, served), served
 
     def maximum(self, prompt_tokens: int, output_tokens: int) -> int:
-        """Returns the most that so many tokens can cost, on whichever meters they end up."""
+        """Returns the highest possible cost of the given prompt and output token counts, whichever
+        meters they are billed under.
+        """
         inputs = [Meter.INPUT, *(each for each in _COSTLY_INPUT if each in self.meters)]
         outputs = [Meter.OUTPUT, *({Meter.REASONING} & self.meters.keys())]
         now_ns = time.time_ns()
@@ -117,7 +123,9 @@ class Pricing:
         return max(1, *costs)
 
     def per_million(self) -> dict[Meter, int]:
-        """Returns each meter's price for a million tokens of a short request, in minor units."""
+        """Returns each meter's price per million tokens, in minor units, ignoring long-context
+        prices.
+        """
         names = {name: meter for meter, name in self.meters.items()}
         found: Mapping[NameId, int | None] = {}
         if self.card is not None:
@@ -142,18 +150,23 @@ def by_card(card: ListedCard, model: str) -> Pricing:
 
 
 def discounted(price: int, discount: int) -> int:
-    """Returns a price less a discount in basis points, rounded half up, and at least 1."""
+    """Applies a discount in basis points to a price. The result is rounded half up and is at least
+    1.
+    """
     return max(1, (price * (FULL_PRICE - discount) + FULL_PRICE // 2) // FULL_PRICE)
 
 
 class Quotes:
-    """Signs quotes for the routes that have prices of their own.
+    """Signs quotes for the models whose prices are set in the gateway's settings rather than on a
+    rate card.
 
     Several routes share a quote, so that a customer can use all models of a long price list.
     """
 
     def __init__(self, client: AsyncClient, signer: Signer, unit: UnitId, symbol: str) -> None:
-        """`signer` is a PRICE or OWNER key of the provider, and `symbol` that of the unit."""
+        """Creates the quote signer. `signer` is the provider's PRICE or OWNER key, and `symbol` is
+        the unit's symbol.
+        """
         self._client = client
         self._signer = signer
         self._unit = unit
@@ -189,7 +202,7 @@ class Quotes:
     def pricing(
         self, route: str, customer: PrincipalId, discount: int = 0, *, is_single: bool = False
     ) -> Pricing:
-        """Returns a route's prices for the customer who may redeem the quote.
+        """Returns a model's prices as a quote that only the given customer can use.
 
         `discount` is in basis points. `is_single` leaves other models out, for a quote that travels
         in a header.
@@ -208,7 +221,9 @@ class Quotes:
         return self._cache[key]
 
     def list_prices(self, route: str, discount: int = 0) -> dict[Meter, int]:
-        """Returns a route's prices per million tokens without signing a quote; 0 for free."""
+        """Returns a model's prices per million tokens without signing a quote. A price of 0 means
+        free.
+        """
         model, table = self._tables[route]
         return {
             meter: 0 if price == _NEARLY_FREE else discounted(price, discount)

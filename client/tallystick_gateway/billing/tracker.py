@@ -1,4 +1,5 @@
-"""Tracks what one call has used, from the output that passes and the usage that its server reports.
+"""Tracks one call's token usage, from the output that the gateway relays and the usage that the
+model server reports.
 
 The server's counts are the truth. Output that no count covers yet is estimated, from this call's
 text alone. Prompt and output are judged separately, and a count is ignored only if it is
@@ -28,7 +29,9 @@ from tallystick_gateway.json_codec import Json, utf8_size
 
 
 def estimate_output(chunks: int, size_bytes: int) -> int:
-    """Returns the tokens of output at the fixed rate. Short chunks are one token each."""
+    """Estimates output tokens from a fixed number of bytes per token, or as one token per chunk if
+    the chunks are short.
+    """
     if size_bytes <= chunks * limits.SINGLE_TOKEN_BYTES:
         return chunks
     return size_bytes // limits.OUTPUT_BYTES_PER_TOKEN
@@ -36,7 +39,8 @@ def estimate_output(chunks: int, size_bytes: int) -> int:
 
 @dataclass(slots=True)
 class _Count:
-    """Output of one choice or of all, a text per chunk, with the latest report about it.
+    """The output text of one choice or of all choices, chunk by chunk, with the model server's
+    latest token counts for it.
 
     `reported` has the report's output meters, and the `covered_` fields say how much of `texts` it
     covers.
@@ -59,7 +63,9 @@ class _Count:
         return self.reported_tokens + self.estimated_tokens
 
     def report(self, counts: Counts) -> None:
-        """Records a report that covers all output so far, unless it is impossibly low."""
+        """Records the model server's token counts for all output so far, unless they are impossibly
+        low.
+        """
         tokens = sum(counts.values())
         if (
             tokens >= self.reported_tokens
@@ -89,7 +95,7 @@ class UsageTracker:
         choices: int = 1,
         prompts: int = 1,
     ) -> None:
-        """Starts with no output.
+        """Creates a usage tracker for a call that has produced no output yet.
 
         Args:
             prompt_estimate: Tokens of the prompt until the server reports them.
@@ -134,7 +140,9 @@ class UsageTracker:
     def add_usage(
         self, usage: Json, choice: int | None = None, *, excludes_cache: bool = False
     ) -> None:
-        """Records a usage object; `choice` is the only choice of the chunk that carried it."""
+        """Records a `usage` object from the model server. If its chunk had exactly one choice,
+        `choice` identifies that choice.
+        """
         self.usages += 1
         report = read_usage(usage, excludes_cache=excludes_cache)
         self.unknown_fields.update(report.unknown_fields)
@@ -152,7 +160,9 @@ class UsageTracker:
             self._add_prompt(prompt, choice)
 
     def freeze(self) -> None:
-        """Stops estimating: later output reaches no client. Later reports still count."""
+        """Stops estimating tokens for further output, which the client will not receive. Later
+        usage reports from the model server still count.
+        """
         self._is_frozen = True
 
     @property
@@ -161,14 +171,18 @@ class UsageTracker:
 
     @property
     def output_tokens(self) -> int:
-        """Reported plus estimated tokens of output."""
+        """The number of output tokens so far: those that the model server reported, plus an
+        estimate for the rest.
+        """
         if self._is_per_choice is False or not self._reports:
             return self._total.tokens
         return sum(each.tokens for each in self._reading())
 
     @property
     def is_runaway(self) -> bool:
-        """Whether the output is so far beyond the cap that the server seems never to stop."""
+        """Whether the output so far exceeds the token limit by so much that the model server seems
+        unlikely to stop.
+        """
         return self.output_tokens > self._max_output
 
     @property
@@ -180,16 +194,19 @@ class UsageTracker:
 
     @property
     def is_single_report(self) -> bool:
-        """Whether the latest usage object says everything, and needs no sum or estimate."""
+        """Whether the model server's latest `usage` object covers the whole call, so that nothing
+        needs to be summed or estimated.
+        """
         return self.is_exact and self._reading()[0] is self._total
 
     def uncounted_texts(self) -> list[str]:
-        """Returns, for each choice, the output that no report covers."""
+        """Returns, for each choice, the output text that the model server has not yet counted."""
         counts = self._reading() if self._reports else self._choices.values() or [self._total]
         return [text for each in counts if (text := "".join(each.texts[each.covered_chunks :]))]
 
     def used(self, prompt_tokens: int | None = None, uncounted_tokens: int | None = None) -> Used:
-        """Returns the usage so far, given any better estimates of what the server has not counted.
+        """Returns the usage so far. The optional arguments give better estimates for tokens that
+        the model server has not counted.
 
         `uncounted_tokens` is for `uncounted_texts`.
         """
@@ -211,7 +228,9 @@ class UsageTracker:
         return self._choices.get(index) or self._choices.setdefault(index, _Count())
 
     def _attribute(self, output: Counts, choice: int | None) -> int | None:
-        """Adds a report to the reading by choice, and returns the choice that it belongs to."""
+        """Adds a usage report to the per-choice token counts, and returns the choice that the
+        report belongs to.
+        """
         self._reports += 1
         finished, is_attached = len(self._finished), choice is not None
         if not is_attached:
@@ -254,7 +273,9 @@ class UsageTracker:
         self.prompt, self.prompt_tokens = prompt, sum(prompt.values())
 
     def _reading(self) -> list[_Count]:
-        """Returns the counts that add up to the output."""
+        """Returns the counters whose sum is the call's output: either one per choice, or a single
+        total.
+        """
         if self._is_per_choice is False or not self._reports:
             return [self._total]
         by_choice = [*self._choices.values()] or [self._total]

@@ -1,4 +1,4 @@
-"""Reads a model server's `usage` object. Every API and every kind of response uses this reader.
+"""Parses a model server's `usage` object, for every API and every kind of response.
 
 The SDK's `read_usage` refuses whatever is ambiguous, which suits an import that a person can fix.
 A gateway has already served the call, so this reader never refuses. It reads the prompt and the
@@ -69,7 +69,8 @@ _KNOWN: Final = frozenset(
 
 @dataclass(frozen=True, slots=True)
 class Report:
-    """The disjoint input and output meters in one usage object; None if missing or invalid.
+    """The input and output token counts of one `usage` object, by non-overlapping meter. Each is
+    None if missing or invalid.
 
     `unknown_fields` have a value but are not known to this reader.
     """
@@ -80,7 +81,9 @@ class Report:
 
 
 def read_usage(usage: Json, *, excludes_cache: bool = False) -> Report:
-    """Reads a usage object; `excludes_cache` is for Anthropic's format."""
+    """Parses a `usage` object. Set `excludes_cache` for Anthropic's format, whose input count
+    excludes cached tokens.
+    """
     prompt, output = _first(usage, _PROMPT), _first(usage, _OUTPUT)
     total = _count(usage.get("total_tokens"))
     if total is not None and (prompt is None or not (prompt or output)):
@@ -121,7 +124,9 @@ def read_usage(usage: Json, *, excludes_cache: bool = False) -> Report:
 
 
 def _split_prompt(total: int, cached: int, written: int, usage: Json, details: Json) -> Counts:
-    """Splits a prompt into meters. Where details overlap, the cache discount comes first."""
+    """Splits the prompt's token count among meters. Where the detailed counts overlap, discounted
+    cached tokens take priority.
+    """
     counts = {Meter.INPUT: total}
     _move(counts, Meter.INPUT, Meter.CACHE_READ, cached)
     if written:
@@ -143,7 +148,7 @@ def _split_output(total: int, reasoning: int, details: Json) -> Counts:
 
 
 def _move(counts: Counts, source: Meter, target: Meter, value: object) -> None:
-    """Moves up to `value` tokens from one meter to a finer one."""
+    """Moves up to `value` tokens from a general meter to a more specific one."""
     if value and (count := min(_count(value) or 0, counts.get(source, 0))):
         counts[source] -= count
         counts[target] = count
@@ -156,7 +161,9 @@ def _count(value: object) -> int | None:
 
 
 def _first(usage: Json, names: tuple[str, ...]) -> int | None:
-    """Returns the first count above zero, else zero if one is there. Proxies fill in both names."""
+    """Returns the first non-zero count among the alternative fields `names`, or 0 if those present
+    are all zero. Proxies may fill in several of them.
+    """
     found = None
     for name in names:
         if name in usage and (count := _count(usage[name])) is not None:

@@ -1,4 +1,4 @@
-"""Lets a call wait for money that the same customer's other calls hold.
+"""Lets a call wait for funds that are on hold for the same customer's other calls.
 
 A refused RESERVE is a record in the ledger's log, so polling would fill the log. Instead, a refused
 call waits until one of this gateway's holds on the account has ended, and then retries once. Calls
@@ -33,7 +33,7 @@ _ABOUT_PRICES: Final = (CardRefused, QuoteRefused, CapExceeded)
 
 
 class _Account:
-    """The queue of one paying account.
+    """The queue of calls that are waiting for one paying account's funds.
 
     `active` counts open holds and RESERVEs in flight, and `ended` the holds that have ended.
     `refusal` is the latest for lack of money.
@@ -50,7 +50,7 @@ class _Account:
         return sum(not turn.done() for _, turn in self._waiting)
 
     async def wait(self, position: int, deadline: float, *, wake_first: bool) -> None:
-        """Waits for this call's turn to retry; lower positions go first.
+        """Waits for this call's turn to retry its hold. Calls with a lower `position` go first.
 
         Raises:
             TimeoutError: The deadline, in loop time, came first.
@@ -77,7 +77,9 @@ class _Account:
 
 @dataclass(frozen=True, slots=True)
 class _Refusal:
-    """A cached refusal, in loop time. `ended` counts the account's holds that had ended by then."""
+    """A cached rejection of a hold, with its event loop time. `ended` is how many of the account's
+    holds had closed by that time.
+    """
 
     error: RecordRefused
     amount: int
@@ -87,7 +89,9 @@ class _Refusal:
 
 class WaitQueue:
     def __init__(self, *, limits_report_holds: bool = True) -> None:
-        """`limits_report_holds`: whether a refusal by a limit says if holds are the cause."""
+        """Creates the wait queue. `limits_report_holds` is whether the ledger's spending limit
+        errors say if open holds are the cause.
+        """
         self._accounts: dict[AccountId, _Account] = {}
         self._refusals: dict[Hashable, _Refusal] = {}
         self._positions = count()
@@ -106,7 +110,7 @@ class WaitQueue:
         spender: Hashable,
         amount: int,
     ) -> _T:
-        """Creates a hold, and waits if this gateway's own holds have the money.
+        """Creates a hold, waiting first if the funds are tied up in this gateway's other holds.
 
         `reserve` sends the RESERVE, again after each wait. `spender` identifies whose limits apply.
         Call `hold_ended` with the paying `account` when the hold has ended.
@@ -146,11 +150,11 @@ class WaitQueue:
             return result
 
     def hold_added(self, account: AccountId) -> None:
-        """Registers a hold that the customer created. Call `hold_ended` when it has ended."""
+        """Registers a hold that the customer created. Call `hold_ended` when the hold closes."""
         self._accounts.setdefault(account, _Account()).active += 1
 
     def hold_ended(self, account: AccountId) -> None:
-        """Lets the account's next call retry."""
+        """Records that a hold has closed, and lets the account's next waiting call retry."""
         queue = self._accounts[account]
         queue.active -= 1
         queue.ended += 1
@@ -171,7 +175,7 @@ class WaitQueue:
         return last.error if age_s < limits.REFUSAL_CACHE_S else None
 
     def _may_pass(self, error: RecordRefused) -> bool:
-        """Whether the end of other holds may remove the cause of a refusal."""
+        """Whether a rejected hold might succeed once other holds have closed."""
         if isinstance(error, LimitExceeded):
             return error.by_holds or not self._limits_report_holds
         return isinstance(error, FundsHeld) or error.code == MANDATE_EXCEEDED

@@ -1,1 +1,1 @@
-"""The gateway's HTTP server: connections, endpoints, and the relay of each call."""
+"""The gateway's HTTP server: connections, endpoints, and the forwarding of each call."""

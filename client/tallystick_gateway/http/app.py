@@ -46,7 +46,7 @@ _X402_JSON_LIMITS: Final = JsonLimits(
 
 
 class _Disconnected(Exception):  # noqa: N818 - not an error of the gateway
-    """The client left before its request was complete."""
+    """The client disconnected before sending its whole request."""
 
 
 class _Exchange:
@@ -59,12 +59,14 @@ class _Exchange:
         self.has_left = False
 
     def keep_open(self) -> AbstractContextManager[None]:
-        """Exempts the connection from the limits on idle ones."""
+        """Returns a context manager that exempts the connection from the limits on idle
+        connections.
+        """
         connection = self.scope.get("state", {}).get(CONNECTION)
         return nullcontext() if connection is None else connection.busy()
 
     async def body(self, limit: int) -> bytes:
-        """Reads the body.
+        """Reads the request body, up to `limit` bytes.
 
         Raises:
             ApiError: It is too large, or too slow.
@@ -88,7 +90,9 @@ class _Exchange:
         raise ApiError(413, "request_too_large", f"The request body exceeds {limit:,} bytes.")
 
     async def watch(self) -> None:
-        """Waits for the end of the exchange, and passes a disconnect on to the relay."""
+        """Waits until the HTTP exchange ends or the client disconnects, and then notifies the
+        call's `relay`.
+        """
         while (await self.receive())["type"] != "http.disconnect":
             pass
         self.has_left = True
@@ -120,23 +124,23 @@ class Application:
 
     @property
     def is_overloaded(self) -> bool:
-        """Whether new calls are refused, whoever sends them."""
+        """Whether the gateway is overloaded, and so rejects new calls from all callers."""
         return self._slots.is_full or self._service.monitor.is_overloaded
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Serves one request. Only those from browsers pay for the CORS middleware."""
+        """Serves one HTTP request. Only requests from browsers go through the CORS middleware."""
         is_browser = any(name == b"origin" for name, _ in scope["headers"])
         await (self._with_cors if is_browser else self._handle)(scope, receive, send)
 
     def abort_calls(self) -> None:
-        """Ends all running calls with an error, and charges what they have delivered."""
+        """Ends all running calls with an error, and charges for the output already delivered."""
         self._is_stopping = True
         for exchange in self._calls.values():
             if exchange.relay is not None:
                 exchange.relay.abort(refusals.shutting_down())
 
     async def close(self) -> None:
-        """Waits until all calls are settled. The web server has stopped by then."""
+        """Waits until all calls have been charged. Runs after the web server has stopped."""
         if self._calls:
             await asyncio.wait([*self._calls])
 
@@ -167,7 +171,7 @@ class Application:
         return endpoint
 
     def _authenticate(self, headers: Headers) -> Caller:
-        """Returns the caller. An x402 payment is not verified yet.
+        """Identifies the caller from the request's headers. Does not verify an x402 payment.
 
         Raises:
             ApiError: There is no valid API key, and x402 is off or not asked for.
@@ -204,7 +208,9 @@ class Application:
                 watcher.cancel()
 
     async def _parse(self, exchange: _Exchange, api: Api, caller: Caller) -> tuple[Request, Caller]:
-        """Reads and rebuilds a request; returns it with the caller and its verified payment."""
+        """Reads and validates a request. Returns the request and the caller, with any x402 payment
+        verified.
+        """
         settings, x402, limit = self._service.settings, self._service.x402, _JSON_LIMITS
         size = settings.max_body_bytes
         if caller.payer is None:
@@ -239,7 +245,9 @@ class Application:
         await relay.run(on_abandoned=lambda: self._abandoned.add(offender))
 
     async def _count_tokens(self, exchange: _Exchange) -> None:
-        """Passes `count_tokens` on. It is free, so it needs an API key and has a rate limit."""
+        """Forwards a `count_tokens` request to the model server. The endpoint is free, so it
+        requires an API key and is rate limited.
+        """
         caller = self._authenticate(exchange.headers)
         if caller.payer is None:
             raise refusals.unauthorized()

@@ -1,4 +1,4 @@
-"""Bounds what a connection can cost before it has authenticated.
+"""Limits the resources that an HTTP connection can use before it has authenticated.
 
 uvicorn limits neither the size of headers nor the time until they arrive. This protocol adds both.
 A connection is idle unless the application is serving a call on it. Idle connections time out, and
@@ -30,7 +30,9 @@ _TOO_LARGE_RESPONSE: Final = (
 
 
 class IdleConnections:
-    """The connections without a call, oldest first, each with the time when it became idle."""
+    """The connections that have no running call, oldest first, each with the time at which it
+    became idle.
+    """
 
     def __init__(self, capacity: int) -> None:
         self._capacity = capacity
@@ -50,7 +52,7 @@ class IdleConnections:
         self._used.pop(connection, None)
 
     async def expire(self) -> None:
-        """Closes connections that were idle for too long, until it is cancelled."""
+        """Closes connections that have been idle for too long. Runs until the task is cancelled."""
         while True:
             await asyncio.sleep(limits.IDLE_TIMEOUT_S / 15)
             oldest = asyncio.get_running_loop().time() - limits.IDLE_TIMEOUT_S
@@ -77,7 +79,9 @@ class Connection(HttpToolsProtocol):
 
     @contextmanager
     def busy(self) -> Iterator[None]:
-        """Keeps the connection open within the block."""
+        """Marks the connection as busy, so that it is not closed as idle during the `with`
+        statement.
+        """
         self._idle.remove(self)
         self._has_served = True
         self._calls += 1
@@ -97,7 +101,7 @@ class Connection(HttpToolsProtocol):
         super().connection_lost(exc)
 
     def data_received(self, data: bytes) -> None:
-        """Parses the data in slices, so that oversized headers stop early."""
+        """Parses received data in small slices, so that oversized headers are rejected early."""
         for start in range(0, len(data), limits.MAX_HEADER_BYTES):
             piece = data[start : start + limits.MAX_HEADER_BYTES]
             self._header_bytes += len(piece)
@@ -128,13 +132,14 @@ class Connection(HttpToolsProtocol):
         raise ConnectionAbortedError
 
     def on_header(self, name: bytes, value: bytes) -> None:
-        """Bounds the number of headers, each of which costs a callback."""
+        """Limits the number of request headers, because each one costs a parser callback."""
         if len(self.headers) >= limits.MAX_HEADERS:
             self._refuse()
         super().on_header(name, value)
 
     def on_headers_complete(self) -> None:
-        """Starts a request, unless one is running.
+        """Starts handling a request, or closes the connection if its previous request is still
+        running.
 
         While a pipelined request waits, uvicorn neither reads nor reports a disconnect to the
         running one. No client of these APIs pipelines.
@@ -155,7 +160,9 @@ class Connection(HttpToolsProtocol):
         )
 
     def on_body(self, body: bytes) -> None:
-        """Refuses a body in tiny chunks, and one that goes on long after its response."""
+        """Rejects a request body that arrives in tiny chunks, or that continues long after the
+        response was sent.
+        """
         self._header_bytes = 0
         self._body_bytes += len(body)
         self._body_chunks += 1
@@ -169,12 +176,14 @@ class Connection(HttpToolsProtocol):
         super().on_body(body)
 
     def on_message_complete(self) -> None:
-        """Ignores the end of a request that will be parsed again."""
+        """Handles the end of a request, unless the request will be parsed again without its
+        `Upgrade` header.
+        """
         if not self._replay:
             super().on_message_complete()
 
     def on_response_complete(self) -> None:
-        """Restarts the idle time."""
+        """Restarts the connection's idle timer after a response."""
         super().on_response_complete()
         self._mark_idle()
 

@@ -1,4 +1,5 @@
-"""Relays one paid call from a model server to a client, and charges it however it ends.
+"""Relays one paid call's response from a model server to a client, and charges for the call no
+matter how it ends.
 
     client ──request──▶ hold ────▶ model server
            ◀──events─── journal ◀── events         usage is journaled before it is delivered
@@ -77,7 +78,9 @@ class Relay:
         self._keep_alive: asyncio.Task[None] | None = None
 
     def client_left(self) -> None:
-        """Handles a disconnect. Closing the upstream connection is what stops the model."""
+        """Handles a client disconnect. Generation stops only when the connection to the model
+        server is closed.
+        """
         if self._has_left:
             return
         self._has_left = True
@@ -86,7 +89,9 @@ class Relay:
             self._drain(is_useful=self._has_delivered)
 
     def abort(self, error: ApiError) -> None:
-        """Ends the call now, as a failure of the upstream or the gateway."""
+        """Ends the call immediately, treating it as a failure of the model server or the
+        gateway.
+        """
         if self._deadline is not None or self._timer is None:  # else it has already ended
             self._error = self._error or error
             self._stop_reading(0)
@@ -117,7 +122,7 @@ class Relay:
                 self._response.close()  # its end has usually arrived, so it returns to the pool
 
     async def _read(self) -> None:
-        """Reads the upstream response until it ends or is stopped, and notes any error."""
+        """Reads the model server's response until it ends or is stopped, and records any error."""
         if self._has_left or self._error is not None:
             return
         try:
@@ -142,7 +147,9 @@ class Relay:
             self._error = None  # at most the final usage or the last event is missing
 
     async def _read_response(self, response: aiohttp.ClientResponse) -> None:
-        """Reads JSON or events, whichever the server sends. Content types are not reliable."""
+        """Reads the model server's response as JSON or as server-sent events, without relying on
+        its content type.
+        """
         content, data = response.content, b""
         while not data.lstrip(_BLANK) and not content.at_eof():
             data = data[-1_024:] + await content.readany()
@@ -162,7 +169,9 @@ class Relay:
                 data = await content.readany()
 
     async def _read_events(self, events: list[bytes], read: Callable[[bytes], bytes]) -> None:
-        """Reads the events of one network read, and delivers them in one write."""
+        """Parses the stream events from one network read, and sends them to the client in one
+        write.
+        """
         reader, tracker, call = self._reader, self._tracker, self._call
         is_delivering = self._request.is_stream and not (self._has_left or self._is_cut)
         ready: list[bytes] = []
@@ -206,7 +215,7 @@ class Relay:
         await self._responder.write(events, is_last=is_last)
 
     async def _usage(self, on_abandoned: Callable[[], None]) -> Used | None:
-        """Returns what to charge; None for nothing."""
+        """Returns the usage to charge for the call, or None if there is nothing to charge."""
         tracker, estimator = self._tracker, self._call.estimator
         if self._is_unrecorded:
             return self._call.hold.recorded
@@ -259,7 +268,9 @@ class Relay:
         return Summary(Usage({}) if used is None else used.usage, cost.partition(" ")[0], details)
 
     def _drain(self, *, is_useful: bool) -> None:
-        """Stops delivering, and reads on briefly if the final usage would improve the charge."""
+        """Stops sending output to the client, but briefly keeps reading if the model server's final
+        usage would make the charge more accurate.
+        """
         self._tracker.freeze()
         self._stop_reading(limits.DRAIN_S if is_useful and not self._tracker.is_exact else 0)
 

@@ -17,7 +17,8 @@ _STREAM_HEADERS: Final = {
 
 
 class Responder:
-    """One response. After it has ended, or its client has left, writes do nothing.
+    """Writes one HTTP response. Writes are ignored after the response has ended or the client has
+    disconnected.
 
     `headers` are sent whatever the status. `has_started` once the status line is sent.
     """
@@ -36,7 +37,9 @@ class Responder:
         return self._writes > 0
 
     def name_dropped(self, paths: Iterable[str]) -> None:
-        """Lists a request's dropped fields in a header, percent-encoded and bounded."""
+        """Lists the request fields that the gateway dropped in a response header, percent-encoded
+        and limited in length.
+        """
         names = ", ".join(quote(path, safe="[]", errors="replace") for path in paths)
         if len(names) > limits.MAX_DROPPED_BYTES:
             names = names[: limits.MAX_DROPPED_BYTES].rpartition(",")[0] + ", ..."
@@ -55,7 +58,9 @@ class Responder:
         await self.write(body, is_last=True)
 
     async def write(self, data: bytes, *, is_last: bool = False) -> None:
-        """Sends a part of the body, after the headers of a stream if none were sent yet."""
+        """Sends a chunk of the response body, first sending the event stream's headers if they have
+        not been sent.
+        """
         if not self.has_started:
             await self._start(200, _STREAM_HEADERS)
         if not self._has_ended:

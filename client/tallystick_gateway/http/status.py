@@ -23,7 +23,7 @@ class ModelInfo:
 async def models(
     service: Service, upstreams: Upstreams, caller: Caller, name: str
 ) -> list[ModelInfo]:
-    """Returns the model with this name, or all models if it is empty.
+    """Returns the model with the given name, or all models if the name is empty.
 
     Raises:
         ApiError: There is no such model.
@@ -45,7 +45,7 @@ async def models(
 
 
 def model_list(service: Service, found: list[ModelInfo], *, is_single: bool) -> Json:
-    """Returns models with the fields of both OpenAI's and Anthropic's format."""
+    """Returns a model list that has the fields of both OpenAI's format and Anthropic's."""
     data = [
         {
             "id": model.name,
@@ -78,7 +78,9 @@ def _pricing(service: Service, prices: dict[Meter, int]) -> Json:
 async def health(
     service: Service, upstreams: Upstreams, *, is_overloaded: bool
 ) -> tuple[int, Json]:
-    """Returns the status and the body. It names no model or server, because it is public."""
+    """Returns the HTTP status and body for `/health`. The endpoint is public, so the body names no
+    model or server.
+    """
     servers = await upstreams.check(service.settings.routes.values())
     down = sum(not server.is_up for server in servers.values())
     body = {

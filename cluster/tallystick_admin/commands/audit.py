@@ -198,7 +198,8 @@ def audit_both(first: Path, second: Path, given: Given | None = None) -> Audited
 
 
 def _geneses(sources: Sequence[Path], paths: Sequence[Path]) -> list[Genesis]:
-    """Returns the genesis for each source, from `--genesis` or the source's directory.
+    """Returns the genesis of each ledger to audit, from `--genesis` or from the directory of its
+    backup or node.
 
     Every given genesis is used, so a source that does not match it fails the audit.
     """
@@ -227,7 +228,9 @@ def _geneses(sources: Sequence[Path], paths: Sequence[Path]) -> list[Genesis]:
 
 
 def _claimed_ledger(source: Path) -> LedgerId | None:
-    """Returns the ledger ID that a source claims, unverified, or None if unreadable."""
+    """Returns the unverified ledger ID stated by the backup, log file or node to audit, or None if
+    it is unreadable.
+    """
     try:
         if source.is_dir():
             return Genesis.decode((source / GENESIS_FILE).read_bytes()).ledger_id
@@ -313,7 +316,9 @@ def open_store(directory: Path) -> Iterator[Store]:
 
 
 def roots_of(signed: Iterable[Signed]) -> dict[int, bytes]:
-    """Maps each signed log size to its root hash, raising if two roots conflict."""
+    """Maps each signed log size to its Merkle root, and raises if one size has two different
+    roots.
+    """
     found: dict[int, Signed] = {}
     for each in signed:
         other = found.setdefault(each.size, each)

@@ -147,7 +147,7 @@ def _order(opened: Session, operation: AuthorityOperation, about: x509.Certifica
 
 
 def _each(nodes: Nodes, work: Callable[[Member], None]) -> dict[int, str]:
-    """Runs `work` on each node and returns its error message, or "", by Raft ID."""
+    """Runs `work` on each node, and returns the error messages by Raft ID, with "" for success."""
     done = {}
     for member in nodes.members:
         try:

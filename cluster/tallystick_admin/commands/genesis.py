@@ -126,7 +126,9 @@ def policy(
         int | None, typer.Option(min=1, help="Number of nodes that must cosign. Default: all.")
     ] = None,
 ) -> None:
-    """Print the ledger's C2SP tlog-policy, for third-party receipt verifiers."""
+    """Print the ledger's trust policy in C2SP tlog-policy format, for third-party receipt
+    verifiers.
+    """
     genesis = read_genesis(path)
     count = len(Membership.from_genesis(genesis).members)
     if quorum is not None and quorum > count:

@@ -203,7 +203,8 @@ def sign(
     *,
     rekey: int | None = None,
 ) -> tuple[JoinFile, int]:
-    """Signs the membership change in a join file and adds the node's certificate.
+    """Signs the membership change in a new node's join file, and adds the node's certificate to the
+    file.
 
     Args:
         options: The command's options.

@@ -23,7 +23,9 @@ def meet(
     options: Options,
     directory: Annotated[Path, typer.Argument(help="Directory of the stopped node.")],
 ) -> None:
-    """Give a stopped node the current membership, if all its known peers are gone."""
+    """Give a stopped node the current membership. Use this if all the peers that it knows have left
+    the cluster.
+    """
     with command_errors(directory), options.session() as opened:
         genesis, _, membership = ledger_of(options, opened)
         identity = NodeIdentity.load(directory, NodeConfig.load(directory).raft_id)

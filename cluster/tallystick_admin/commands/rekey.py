@@ -65,7 +65,9 @@ def rekey(
 
 
 def _make(directory: Path) -> JoinFile:
-    """Creates the node's next keys and join file, or reuses the pending ones."""
+    """Creates the node's replacement keys and the join file for their approval, or reuses those
+    from an unfinished rotation.
+    """
     config = NodeConfig.load(directory)
     identity = NodeIdentity.load(directory, config.raft_id)
     path = directory / NEXT_DIRECTORY / JOINING_FILE

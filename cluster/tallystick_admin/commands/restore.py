@@ -169,7 +169,9 @@ def _check(found: Backup, genesis: Genesis, shown: Sequence[Signed]) -> Audited:
 def _survey(
     found: Backup, lost: Sequence[Signed]
 ) -> tuple[dict[str, object], list[tuple[str, str]]]:
-    """Describes the backup and the signed records that it lacks."""
+    """Describes the backup, and the records that signed receipts or checkpoints prove are missing
+    from it.
+    """
     data, facts = facts_of(found)
     size, last = found.contents.tree.size, found.contents.next_sequence - 1
     data["missing"] = [
@@ -219,7 +221,9 @@ def _is_open(found: Backup, note: Note) -> bool:
 
 
 def _standing(found: Backup) -> tuple[Note, ...]:
-    """Returns the restore decisions, without a stale and incompletely signed last one."""
+    """Returns the backup's restore decisions, omitting the last one if it is both outdated and not
+    fully signed.
+    """
     notes = found.restorations
     is_dead = (
         notes

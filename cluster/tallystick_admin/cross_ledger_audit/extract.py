@@ -82,7 +82,7 @@ class Opened(NamedTuple):
 
 
 class Filed(NamedTuple):
-    """An encoded transfer with a reference, as spooled to the temporary file."""
+    """An encoded transfer that has a reference, as stored in the audit's temporary file."""
 
     sequence: int
     timestamp_ns: int

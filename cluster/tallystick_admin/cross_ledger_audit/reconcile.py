@@ -45,7 +45,9 @@ class Verdict(Enum):
 
 
 class Fault(Enum):
-    """A relayer's error. The payer bears NOT_DELIVERED; the relayer bears the others."""
+    """A mistake by a relayer. NOT_DELIVERED costs the payer money, and all other faults cost the
+    relayer.
+    """
 
     NOT_DELIVERED = "captured without a fitting transfer"
     PAID_TWICE = "paid twice"
@@ -56,7 +58,8 @@ class Fault(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Paid:
-    """A transfer on the destination ledger whose reference, `hold`, may be a hold ID.
+    """A transfer on the destination ledger. Its reference, `hold`, may be the ID of a hold on the
+    source ledger.
 
     `owner` and `unit` are the debited account's, and `amount` is in minor units. `is_mark` means
     both accounts have the same owner. `misfit` says how it differs from the hold's destination, and
@@ -75,7 +78,7 @@ class Paid:
 
 @dataclass(frozen=True, slots=True)
 class Payment:
-    """A cross-ledger payment: its hold, the relayer's transfers and the verdict.
+    """A cross-ledger payment: its hold, the relayer's transfers and the audit's verdict on it.
 
     `fault` is set if the verdict is FAULT. `unit` is the payee account's, or None if the other log
     lacks it. `refunded_there` is from payee to relayer and `refunded_here` from relayer to payer,
@@ -99,7 +102,8 @@ class Payment:
 
 @dataclass(slots=True)
 class Total:
-    """The count and sums of a group of payments. `held` and `charged` are in payer's minor units.
+    """The count and total amounts of a group of payments. `held` and `charged` are in the payer's
+    minor units.
 
     `amounts` are due to payees, by unit, with None for unknown accounts.
     """
@@ -118,7 +122,8 @@ class Total:
 
 @dataclass(slots=True)
 class RelayerAccount:
-    """A relayer's account on the source ledger, with its payment totals by verdict.
+    """A relayer's account on the source ledger, with its payment totals grouped by the audit's
+    verdict.
 
     `sent` totals all payments, and `totals` breaks them down by verdict.
     """
@@ -167,7 +172,9 @@ class Direction:
 
     @property
     def not_judged_count(self) -> int:
-        """The number of payments and transfers that the logs are too short to judge."""
+        """The number of payments and transfers that cannot be audited because one ledger's log ends
+        too early.
+        """
         return len(self.having(Verdict.NOT_JUDGED)) + len(self.without_hold)
 
 

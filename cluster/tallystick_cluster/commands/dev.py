@@ -95,7 +95,7 @@ def dev(
         ),
     ] = False,
 ) -> None:
-    """Run a local development ledger with a paid model, until Ctrl-C.
+    """Run a local development ledger and a gateway that charges for model calls, until Ctrl-C.
 
     Creates one node, a seller, a customer with 100 USD, and an OpenAI-compatible gateway.
     """

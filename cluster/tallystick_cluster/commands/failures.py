@@ -11,7 +11,7 @@ from tallystick_node.errors import JoiningError, NodeError
 
 @contextmanager
 def command_errors(path: Path | None = None) -> Iterator[None]:
-    """Converts node, cluster and OS errors in the block to `CommandFailed`.
+    """Converts node, cluster and OS errors raised in the `with` body to `CommandFailed`.
 
     `path` is named in the message if the error does not name a file itself.
     """

@@ -26,7 +26,8 @@ _MAX_OUTPUT: Final = 4_096
 
 @dataclass(frozen=True, slots=True)
 class Upstream:
-    """A model server's base URL, ending in `/v1`, or "" for the demo model.
+    """The model server for `tallystick dev`. Its base URL ends in `/v1`, or is "" for the built-in
+    demo model.
 
     `secret_variable` is the environment variable with its API key, or "".
     """

@@ -1,4 +1,4 @@
-r"""Loads the bundled request traces and client weights that the demos replay.
+r"""Loads the bundled request traces and per-client request counts that the demos replay.
 
 | file | contents | source, licence |
 |---|---|---|

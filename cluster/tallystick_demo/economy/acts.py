@@ -40,7 +40,7 @@ class Stage:
         return self.tariffs.times.day
 
     def price(self, job: Job) -> int:
-        """Returns a job's price in nano-USD at its scheduled time.
+        """Returns the price of a simulated request (job) at its scheduled time, in nano-USD.
 
         Only scenarios use this method. Checks recompute prices independently.
         """
@@ -51,7 +51,9 @@ class Stage:
 
 @dataclass(frozen=True, slots=True)
 class Shown:
-    """A table for the final report, with names in the first column and `note` printed below."""
+    """A table for the demo's final report. The first column holds names, and `note` is printed
+    below the table.
+    """
 
     columns: tuple[str, ...]
     rows: tuple[tuple[str, ...], ...]
@@ -69,13 +71,17 @@ class Act:
     told: dict[str, str] = field(default_factory=dict)
 
     async def prepare(self, stage: Stage) -> None:
-        """Sets up the scenario during the rate cards' notice period, before the day starts."""
+        """Sets up the scenario before the simulated day starts, while the rate cards are not yet in
+        effect.
+        """
 
     async def day(self, stage: Stage) -> None:
         """Runs during the simulated day, concurrently with the other scenarios."""
 
     async def evening(self, stage: Stage) -> None:
-        """Finishes the scenario after the day ends. Scenarios do this one at a time."""
+        """Finishes the scenario after the simulated day ends. The scenarios finish one at a
+        time.
+        """
 
     def checks(self, stage: Stage, closing: Closing) -> Iterator[Check]:
         del stage, closing

@@ -1,4 +1,4 @@
-"""Scenario: AI agents spend under a shared daily limit until their keys are killed.
+"""Scenario: AI agents spend under a shared daily limit until their keys are revoked.
 
 The agents' keys are delegated from one lead key, which has a daily limit in a named time zone. An
 agent's payments count against both its own key and the lead key. The ledger rejects a request that
@@ -39,7 +39,8 @@ _TABLE: Final = timedelta(days=400)
 
 @dataclass(slots=True)
 class Agents(Act):
-    """Runs a company's agents on delegated keys under one daily spending limit, in nano-USD.
+    """Runs a company's AI agents, whose delegated keys share one daily spending limit. Amounts are
+    in nano-USD.
 
     `metered` pays for their requests. The limit resets at `day_ends_ns`, in `zone`. `refused_after`
     has the result codes of requests sent after the lead key was killed.
@@ -86,7 +87,9 @@ class Agents(Act):
         await stage.client.zones.publish(self.zone, 1, make(self.zone, since, since + _TABLE))
 
     async def evening(self, stage: Stage) -> None:
-        """Kills the lead key, then attempts one more payment with each agent's key."""
+        """Revokes the parent of all the agents' keys, then attempts one more payment with each
+        agent's key.
+        """
         if self._lead is None:
             return
         owner = stage.cast.consumers[COMPANY].owner

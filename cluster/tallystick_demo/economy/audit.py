@@ -35,7 +35,8 @@ _HALF: Final = Fraction(1, 2)
 
 @dataclass(frozen=True, slots=True)
 class Charged:
-    """A job's charge in the ledger, and its catalog price before rounding, both in nano-USD.
+    """A simulated request's charge in the ledger, and its unrounded catalog price, both in
+    nano-USD.
 
     Prices were locked at `at_ns`, from the rate card `version`.
     """
@@ -53,7 +54,7 @@ class Charged:
 
 @dataclass(frozen=True, slots=True)
 class Found:
-    """A charge in nano-USD from the ledger's postings, before it is matched to a job.
+    """A charge in nano-USD from the ledger's postings, before it is matched to a simulated request.
 
     Prices were locked at `at_ns`.
     """
@@ -82,7 +83,7 @@ def rounded(amount: Fraction) -> int:
 
 
 def book_price(stage: Stage, job: Job, version: Version, at_ns: int) -> Fraction:
-    """Returns a job's unrounded price in nano-USD according to the price catalog.
+    """Returns a simulated request's unrounded price in nano-USD, according to the price catalog.
 
     Uses the catalog's original time windows. `at_ns` is the wall-clock time at which prices were
     locked.
@@ -93,7 +94,9 @@ def book_price(stage: Stage, job: Job, version: Version, at_ns: int) -> Fraction
 
 
 def read_holds(stage: Stage, closing: Closing) -> MatchedCharges:
-    """Matches the holds and captures in the ledger to the jobs paid by hold."""
+    """Matches the ledger's holds and captures to the simulated requests that were paid with a
+    hold.
+    """
     found: dict[int, Found] = {}
     problems: list[str] = []
     captures = _captures(stage, closing)
@@ -110,7 +113,9 @@ def read_holds(stage: Stage, closing: Closing) -> MatchedCharges:
 
 
 def read_metered(stage: Stage, closing: Closing, without: Collection[int]) -> MatchedCharges:
-    """Matches METER postings to the metered jobs, except the numbers in `without`."""
+    """Matches the ledger's metered payments to simulated requests, skipping the request numbers in
+    `without`.
+    """
     found: dict[int, Found] = {}
     problems: list[str] = []
     for party in stage.cast.providers.values():
@@ -129,7 +134,7 @@ def read_metered(stage: Stage, closing: Closing, without: Collection[int]) -> Ma
 def _ledgered(
     stage: Stage, jobs: Sequence[Job], found: dict[int, Found], problems: list[str]
 ) -> MatchedCharges:
-    """Matches charges to jobs by reference and reports missing or extra charges."""
+    """Matches charges to simulated requests by reference, and reports missing or extra charges."""
     versions = stage.tariffs.by_id
     charged = []
     for job in jobs:

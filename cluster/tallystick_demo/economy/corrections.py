@@ -38,7 +38,8 @@ class Given:
 
 @dataclass(slots=True)
 class Corrections(Act):
-    """Refunds one charge of `requests` and disputes two others after the simulated day.
+    """After the simulated day, refunds one of the charges made by the `requests` scenario and
+    disputes two others.
 
     `given` went back to payers. `rejected` has the amounts of rejected disputes, and `refused` the
     result codes of corrections that the ledger rejected.
@@ -50,7 +51,9 @@ class Corrections(Act):
     refused: list[str] = field(default_factory=list)
 
     async def evening(self, stage: Stage) -> None:
-        """Refunds one charge, settles one dispute for half, and rejects another."""
+        """Refunds one charge, settles one dispute for half the disputed amount, and rejects another
+        dispute.
+        """
         await self._refund(stage)
         await self._dispute(stage, "claude-sonnet-5", share=2)
         await self._dispute(stage, "deepseek-chat", share=0)
@@ -68,7 +71,7 @@ class Corrections(Act):
             self.refused.append(refused.code)
 
     async def _dispute(self, stage: Stage, model: str, *, share: int) -> None:
-        """Disputes the amount by which a charge exceeds the second catalog's price.
+        """Disputes the amount by which a charge exceeds the price in a different price catalog.
 
         The provider returns 1/`share` of that amount, or nothing if `share` is 0.
         """

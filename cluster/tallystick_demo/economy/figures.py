@@ -40,7 +40,8 @@ class ModelFigures:
 
 @dataclass(frozen=True, slots=True)
 class PartyFigures:
-    """The day's balances, credits (in) and debits (out) of one provider, consumer or group.
+    """The opening and closing balances, credits and debits of one provider, consumer or group over
+    the simulated day.
 
     Credits are claimed by the payee, like captures, or signed by the payer, like vouchers and
     refunds. `back_nano_usd` is the debits for refunds and disputes.

@@ -1,4 +1,5 @@
-"""Scenario: pay per request with METER records, signed by payers or by mandate.
+"""Scenario: each request is paid with a METER record, signed by the payer or by the provider under
+a mandate.
 
 The companies' agents know a request's usage once it completes. Each agent signs a METER record with
 its own SPEND key, stating the rate card, model, usage and amount. Every node recomputes the price,
@@ -36,7 +37,7 @@ NO_MANDATE: Final = MandateId(NO_ID)
 
 @dataclass(slots=True)
 class Metered(Act):
-    """Pays for each metered job with a single METER record and no hold.
+    """Pays for each metered request of the demo with a single METER record, without a hold.
 
     Attributes:
         cap: The mandate's total cap, in nano-USD.
@@ -54,7 +55,9 @@ class Metered(Act):
     _mandate: MandateId = NO_MANDATE
 
     async def prepare(self, stage: Stage) -> None:
-        """Creates the gateway's mandate, capped at the total cost of its metered jobs."""
+        """Creates a mandate for charging the demo's gateway, capped at the total cost of the
+        gateway's metered requests.
+        """
         jobs = _mandated(stage)
         if not jobs:
             raise DemoError("the gateway has no metered requests; increase --requests")
@@ -96,7 +99,9 @@ class Metered(Act):
         raise DemoError(f"failed to meter request {job.number} after {ATTEMPTS} attempts")
 
     async def _claim(self, stage: Stage, job: Job, *, is_again: bool = False) -> None:
-        """Charges the gateway for a job, signed by the provider under the mandate."""
+        """Charges the demo's gateway for a request, with a record that the provider signs under the
+        gateway's mandate.
+        """
         biller = stage.cast.providers[job.offer.provider].biller
         await self.pay(stage, job, biller, self._mandate, is_again=is_again)
 
@@ -109,7 +114,9 @@ class Metered(Act):
         *,
         is_again: bool = False,
     ) -> None:
-        """Submits a METER record for a job at the rate card now in effect."""
+        """Submits a METER record that pays for a simulated request at the prices of the current
+        rate card.
+        """
         now_ns = time.time_ns()
         version = stage.tariffs.in_force(job.offer.provider, now_ns)
         terms = stage.tariffs.terms(version, job.offer)

@@ -47,7 +47,8 @@ MAXIMUM_DEBIT_NANO: Final = 1_000 * NANO_PER_USD
 
 @dataclass(frozen=True, slots=True)
 class Debt:
-    """The obligation that arises when a provider or broker forwards a job to the creditor.
+    """What a provider or broker owes to another provider for a request that it forwarded to that
+    provider.
 
     `job` has the model that served it.
     """
@@ -287,7 +288,9 @@ class Netting(Act):
 
 
 def passed_on(jobs: tuple[Job, ...]) -> list[Debt]:
-    """Deterministically selects the jobs to forward and returns the resulting debts."""
+    """Deterministically selects the requests that providers forward to each other, and returns the
+    resulting debts.
+    """
     offers: list[Offer] = []
     for offer in OFFERS:
         if offer.provider not in {each.provider for each in offers}:

@@ -38,7 +38,7 @@ OPENAI_BEFORE_NS: Final = _date_ns(2026, 7, 29)
 
 @dataclass(frozen=True, slots=True)
 class Offer:
-    """A model that a provider sells, and its relative weight among a trace's offers.
+    """A model that a provider sells, with a weight that sets its share of a trace's requests.
 
     `provider` is the demo's name and `model` the catalog's. `has_hours` if the price depends on the
     time of day.
@@ -95,7 +95,9 @@ class Books:
     """Loads the bundled price catalogs and caches the rate cards built from them."""
 
     def __init__(self) -> None:
-        """Loads the catalogs uncorrected, so that their prices differ. Takes about 0.5 s."""
+        """Loads the price catalogs without corrections, so that they disagree on some prices. Takes
+        about 0.5 s.
+        """
         policy = ImportPolicy(as_written=True)
         self._books: dict[Bundled, PriceCatalog] = {
             each: bundled_book(each, policy) for each in Bundled
@@ -110,7 +112,9 @@ class Books:
         return self._cards[key]
 
     def changes(self, offer: Offer) -> tuple[tuple[Card, int], ...]:
-        """Returns each (rate card, minute of day) at which a price of the offer starts."""
+        """Returns a `(rate card, minute of day)` pair for each time at which a price of the offered
+        model takes effect.
+        """
         if offer not in self._changes:
             of = price_list(offer.provider)
             cards = [self.card(of, date_ns) for date_ns in of.dates_ns]
@@ -122,7 +126,9 @@ class Books:
         return self._changes[offer]
 
     def other_card(self, provider: str) -> Card:
-        """Returns a provider's rate card from the second catalog, used for disputes."""
+        """Returns a provider's rate card from the alternative price catalog, which the demo uses to
+        dispute charges.
+        """
         return self._books[OTHER_BOOK].card(provider, PRICES_AT_NS)
 
 

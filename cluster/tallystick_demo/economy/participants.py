@@ -48,7 +48,8 @@ class Party:
 
 @dataclass(frozen=True, slots=True)
 class Cast:
-    """All registered participants of the economy demo, with consumers in the plan's order.
+    """All registered participants of the economy demo. Consumers are in the same order as in
+    `Plan.consumers`.
 
     `bank` issues money, `auditor` reads all accounts, and `registry` owns the shared meter and tier
     names. `money_unit` is in nano-USD, and its id is also that of its issuance account.

@@ -70,7 +70,7 @@ class Consumer:
 
 @dataclass(frozen=True, slots=True)
 class Job:
-    """One request of the simulated day, with its consumer, model and payment method.
+    """One request of the demo's simulated day, with its consumer, model and payment method.
 
     `number` counts from 1 and is also the reference of the job's hold. `day_ms` is the simulated
     time of day, and `consumer` an index into the plan's consumers.

@@ -44,7 +44,9 @@ class Times:
 
     @property
     def moved_minutes(self) -> int:
-        """The shift in minutes that makes the off-peak window start at `off_peak_ns`."""
+        """The minutes by which price windows are shifted so that off-peak pricing starts at
+        `off_peak_ns`.
+        """
         minute = self.off_peak_ns // _MINUTE_NS % MINUTES_PER_DAY
         return (minute - OFF_PEAK_MINUTE) % MINUTES_PER_DAY
 
@@ -112,7 +114,7 @@ class Tariffs:
         return begun[-1] if begun else versions[0]
 
     def terms(self, version: Version, offer: Offer) -> CardTerms:
-        """Returns the rate card, model and tiers to which a hold for this offer is bound."""
+        """Returns the pricing terms of a hold for `offer`: rate card, model and service tiers."""
         return CardTerms(version.id, self._names.models[offer.model], self._tiers)
 
     def price(self, version: Version, offer: Offer, usage: Usage, at_ns: int) -> int:

@@ -69,7 +69,7 @@ class Requests(Act):
     _past: PastCaptures = field(default_factory=PastCaptures)
 
     async def day(self, stage: Stage) -> None:
-        """Reserves and captures a hold for each job at its scheduled time."""
+        """Places and captures a hold for each job at the job's scheduled time."""
         jobs = stage.plan.paid_by(Way.HOLD)
         started_s = time.monotonic()
         with stage.screen.progress(len(jobs)) as advance:
@@ -101,7 +101,7 @@ class Requests(Act):
         self.billed.append(Billed(job, amount, receipt.sequence))
 
     async def _reserve(self, stage: Stage, job: Job, payee: Party) -> tuple[Hold, Version]:
-        """Reserves a hold, retrying while funds are on hold or the rate card is changing."""
+        """Places a hold. Retries if other holds tie up the funds or the rate card is changing."""
         payer = stage.cast.consumers[job.consumer]
         spender = payer.workers[job.number % len(payer.workers)]
         for _ in range(ATTEMPTS):

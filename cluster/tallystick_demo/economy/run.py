@@ -89,7 +89,7 @@ class Outcome:
 
 
 def run_economy(options: Options, screen: Screen) -> Figures:
-    """Runs the economy demo and returns its statistics and check results.
+    """Runs the economy demo and returns its statistics and the results of its checks.
 
     Raises:
         ClusterError: The cluster could not be created, or failed during the run.

@@ -43,7 +43,7 @@ class Closing:
 def read_books(
     layout: ClusterLayout, cast: Cast, accounts: Mapping[AccountId, str], from_ns: int
 ) -> Closing:
-    """Builds all statements from the log and compares them with the ledger's balances.
+    """Builds every account's statement from the log and compares it with the ledger's balance.
 
     Blocks while reading with the auditor's key. The statements start at `from_ns`.
 

@@ -174,7 +174,7 @@ class Subsidies(Act):
         return check("pool", text, problems, count=len(self.grants))
 
     def shown(self, stage: Stage, closing: Closing) -> Iterator[Shown]:
-        """Yields a table of the subsidies paid to each listed provider."""
+        """Yields the report's table of subsidies paid to each provider that the grants allow."""
         rows = []
         shares = self.shares(stage, closing)
         for provider in LISTED:

@@ -96,7 +96,7 @@ class Vouchers(Act):
             self.tabs.append(Tab(consumer, channel, of_consumer, deposit))
 
     async def day(self, stage: Stage) -> None:
-        """Signs a voucher for each job and redeems them every two simulated hours."""
+        """Signs a voucher for each job and redeems the vouchers every two simulated hours."""
         tabs = {tab.consumer: tab for tab in self.tabs}
         next_ms = REDEEM_EVERY_MS
         for job in stage.plan.paid_by(Way.CHANNEL):
@@ -138,7 +138,9 @@ class Vouchers(Act):
         tab.deposit = needed
 
     async def evening(self, stage: Stage) -> None:
-        """Closes the channels and reads their final commitments from the ledger."""
+        """Closes the channels and reads each one's final commitment (a hash of its jobs) from the
+        ledger.
+        """
         wanted = HistoryFilter(kinds=(Kind.VOUCHER,))
         for tab in self.tabs:
             payer = stage.cast.consumers[tab.consumer]
@@ -153,7 +155,9 @@ class Vouchers(Act):
                     self.commitments[record.channel] = record.commitment
 
     def checks(self, stage: Stage, closing: Closing) -> Iterator[Check]:
-        """Checks each channel's total and commitment, and that a top-up occurred."""
+        """Checks each channel's total and the hash of its jobs, and that at least one deposit was
+        topped up.
+        """
         problems = []
         self.charged = []
         paid = self._paid(stage, closing)
@@ -196,5 +200,5 @@ class Vouchers(Act):
 
 
 def chained(before: bytes, job: Job) -> bytes:
-    """Returns the next commitment in a hash chain over a channel's jobs."""
+    """Returns the hash that a job's voucher commits to, covering the job and the previous hash."""
     return commitment_to(before + f"{job.number} {job.offer.model} {job.usage}".encode())

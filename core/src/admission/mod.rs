@@ -33,14 +33,14 @@ use crate::kernel::extra_work;
 use crate::verify::{verify_envelopes, InForce};
 use prechecks::Screen;
 
-/// One envelope's position in its message and its admission result.
+/// One envelope's position in a client message, and whether admission accepted it.
 #[derive(Debug, Clone)]
 struct Entry {
     offset: usize,
     bytes: usize,
     /// Number of records, or 0 if the envelope could not be parsed.
     record_count: u32,
-    /// The signer's principal, or zero if the envelope was rejected by the first checks.
+    /// The signer's principal, or zero if the envelope was rejected before signature verification.
     principal: Id16,
     code: Code,
     /// For a duplicate or ID conflict, the original envelope's first sequence number.
@@ -69,7 +69,7 @@ pub struct Admission<M> {
 }
 
 impl<M: AsRef<[u8]>> Admission<M> {
-    /// Splits messages into envelopes and runs all checks that need no signatures.
+    /// Splits client messages into envelopes and runs all checks except signature verification.
     pub fn new(
         messages: Vec<M>,
         now_ns: u64,
@@ -98,7 +98,7 @@ impl<M: AsRef<[u8]>> Admission<M> {
         }
     }
 
-    /// Verifies the accepted envelopes and returns the number of signatures checked.
+    /// Verifies the envelopes not yet rejected and returns the number of signatures checked.
     ///
     /// Envelopes that fail are rejected. `secret` seeds the batch verification and must be
     /// unpredictable and fresh for each call.
@@ -180,7 +180,8 @@ impl<M: AsRef<[u8]>> Admission<M> {
         self.messages.len()
     }
 
-    /// Returns the envelope count of message `m`. An unparsable remainder counts as one.
+    /// Returns the number of envelopes in message `m`. Unparsable trailing bytes count as one
+    /// envelope.
     pub fn envelope_count(&self, m: usize) -> usize {
         self.messages[m].entries.len()
     }
@@ -201,7 +202,8 @@ impl<M: AsRef<[u8]>> Admission<M> {
             .map(|entry| entry.record_count)
     }
 
-    /// Returns each envelope's original sequence number, or 0 if its ID is new.
+    /// For each envelope in message `m`, returns the sequence number at which its ID was first
+    /// used, or 0 if the ID is new.
     pub fn original_sequences(&self, m: usize) -> impl Iterator<Item = u64> + '_ {
         self.messages[m]
             .entries
@@ -225,7 +227,7 @@ impl<M: AsRef<[u8]>> Admission<M> {
             .sum()
     }
 
-    /// Returns the accepted bytes per principal in message `m`, largest first.
+    /// Returns the total size of each principal's accepted envelopes in message `m`, largest first.
     pub fn payers(&self, m: usize) -> Vec<(Id16, u64)> {
         let mut bytes: HashMap<Id16, u64> = HashMap::new();
         for entry in self.ok_entries(m) {
@@ -316,7 +318,8 @@ impl Entry {
         self.detail = refusal.detail;
     }
 
-    /// Creates the entry for an unparsable remainder or a message rejected as a whole.
+    /// Creates the entry for a message's unparsable trailing bytes, or for a message rejected as a
+    /// whole.
     fn rest(offset: usize, bytes: usize, refusal: Refusal) -> Self {
         Self {
             offset,

@@ -30,7 +30,8 @@ use crate::format::{
 };
 use crate::tree;
 
-/// Reserves 1/N of a principal's live ID quota for keys that can revoke other keys.
+/// 1/N of a principal's quota of unexpired envelope IDs is reserved for keys that can revoke other
+/// keys.
 ///
 /// This lets the owner revoke a stolen key that is flooding the ledger.
 const REVOKER_RESERVE_DIVISOR: u32 = 16;
@@ -55,7 +56,8 @@ pub struct Signer {
     pub principal: Id16,
     /// The rejection code if the key may no longer sign.
     pub refusal: Option<Code>,
-    /// Whether the key can revoke other keys, and so may use the reserved live IDs.
+    /// Whether the key can revoke other keys. Only such keys may use the reserved part of the
+    /// envelope ID quota.
     pub is_chief: bool,
 }
 
@@ -84,7 +86,7 @@ pub(super) struct Screen<'a, S> {
     cap_live_ids: u32,
     now_ns: u64,
     signers: HashMap<Key32, Option<Signer>>,
-    /// Remaining live ID quota per principal, counting this batch.
+    /// How many more envelope IDs each principal may use, after those accepted in this batch.
     room: HashMap<Id16, u32>,
 }
 
@@ -101,7 +103,7 @@ impl<'a, S: AdmissionState> Screen<'a, S> {
         }
     }
 
-    /// Runs all checks that need no signature on one envelope.
+    /// Runs all checks on one envelope except signature verification.
     ///
     /// # Errors
     /// The first check that fails, in the order listed in the module documentation.
@@ -172,7 +174,7 @@ impl<'a, S: AdmissionState> Screen<'a, S> {
     }
 }
 
-/// Rejects a duplicate whose records do not match the root in its header.
+/// Rejects a duplicate envelope whose records do not match the Merkle root in its header.
 ///
 /// Every receipt contains the header, so the header alone must not reveal the results.
 fn check_records(envelope: EnvelopeView<'_>, seen: Seen) -> Result<Seen, Refusal> {

@@ -16,7 +16,7 @@ pub struct PyAdmission {
 }
 
 impl PyAdmission {
-    /// Runs the admission checks that need no signatures, with the GIL released.
+    /// Runs all admission checks except signature verification, with the GIL released.
     pub fn admit(
         py: Python<'_>,
         messages: Vec<PyBackedBytes>,
@@ -190,13 +190,14 @@ impl PyAdmission {
     }
 }
 
-/// Extra bytes charged to a signer for each key that it registers.
+/// Extra bytes added to a signer's byte count for each key that it registers.
 ///
 /// Checking a key costs as much as three or four signed payments. At this weight, one minute of key
 /// checks uses up a daily quota of 256 GiB.
 const KEY_BYTES: u64 = 256 * 1024;
 
-/// Returns each signer's key and the bytes charged to it for a block.
+/// Returns each signing key in a block with its byte count, including a surcharge for keys that it
+/// registers.
 #[pyfunction]
 fn bytes_by_signer<'py>(
     py: Python<'py>,

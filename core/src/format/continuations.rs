@@ -1,4 +1,5 @@
-//! Head records and their continuation (CONT) records (format.md section 6).
+//! Continuation (CONT) records, which carry extra data for the "head" record before them (format.md
+//! section 6).
 //!
 //! Checking the structure (heads, CONT counts, nonces) takes a few reads per record. Checking a
 //! head's hash of its CONTs needs SHA-256 and is left to `verify`, which iterates with [`Heads`].
@@ -11,7 +12,7 @@ use super::numbers::kind;
 use super::record::RecordView;
 use super::{EnvelopeView, Refusal};
 
-/// Returns the hash of a head record's CONT records, or zeros if it has none.
+/// Returns the hash of a record's CONT records, or all zeros if it has none.
 pub fn cont_hash(conts: &[u8]) -> Hash32 {
     if conts.is_empty() {
         return [0; 32];
@@ -23,7 +24,8 @@ pub fn cont_hash(conts: &[u8]) -> Hash32 {
         .into()
 }
 
-/// Checks that CONT records match their heads' counts and that nonces are set.
+/// Checks that each record is followed by as many CONT records as it declares, and that nonces are
+/// nonzero.
 ///
 /// CONT hashes are not checked.
 ///
@@ -74,7 +76,7 @@ pub fn check_record_structure(envelope: EnvelopeView<'_>) -> Result<(), Refusal>
     Ok(())
 }
 
-/// An iterator over an envelope's head records, each with its CONT records.
+/// An iterator over an envelope's head (non-CONT) records, each with its CONT records.
 ///
 /// If the envelope fails [`check_record_structure`], iteration never panics. It stops at the first
 /// head whose CONTs extend past the envelope.
@@ -92,7 +94,7 @@ impl<'a> Heads<'a> {
 }
 
 impl<'a> Iterator for Heads<'a> {
-    /// The head's index in the envelope, the head, and the bytes of its CONT records.
+    /// A non-CONT record's index in the envelope, the record, and the bytes of its CONT records.
     type Item = (u32, RecordView<'a>, &'a [u8]);
 
     #[inline]

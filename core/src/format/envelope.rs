@@ -103,7 +103,8 @@ impl<'a> EnvelopeHeader<'a> {
         Sha256::digest(self.0).into()
     }
 
-    /// Returns whether the expiry is 0 to `max_lifetime_ns` after the ID's timestamp.
+    /// Returns whether the envelope expires no earlier than its ID's timestamp and at most
+    /// `max_lifetime_ns` later.
     #[inline]
     pub fn id_time_fits(self, max_lifetime_ns: u64) -> bool {
         let made = self.id_time_ns();

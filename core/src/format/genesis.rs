@@ -93,7 +93,7 @@ impl Genesis {
         object_id(&self.ledger_id, &ZERO_ID, &ZERO_ID, index)
     }
 
-    /// Returns the principal ID of an operator added after genesis, from its first key.
+    /// Derives the principal ID of an operator added after genesis from the operator's first key.
     pub fn joined_operator_principal(&self, key: &Key32) -> Id16 {
         object_id(&self.ledger_id, &ZERO_ID, &id16_at(key, 0), 0)
     }

@@ -7,7 +7,7 @@ use super::record::RecordView;
 /// The decoded fields of one kind of head (non-CONT) record.
 pub trait Head {
     const FLAGS: u16;
-    /// The group of record kinds within which a reference must be unique.
+    /// The group of record kinds that this kind belongs to. Idempotency keys are unique per group.
     const GROUP: Group;
 
     /// Decodes the fields. An enum field is `None` if its value is unknown.
@@ -35,7 +35,8 @@ impl Scopes {
     }
 }
 
-/// A chain of row fields to follow, as `(start, end, referenced table)` steps.
+/// A route from a row to a field of a related row. Each step is `(start byte, end byte, table that
+/// the field refers to)`.
 ///
 /// The table is 0 if the field references no other row.
 pub type Path = &'static [(usize, usize, u16)];
@@ -45,7 +46,8 @@ pub type Path = &'static [(usize, usize, u16)];
 pub struct Readers {
     /// Paths to the principals that may read the whole row.
     pub parties: &'static [Path],
-    /// Path to a field that makes the row public if nonzero. Empty if never public.
+    /// Path to a field that makes the row public when nonzero. Empty if the table has no public
+    /// rows.
     pub everybody: Path,
     /// Paths to the principals that may read the row without its `hidden` bytes.
     pub partly: &'static [Path],
@@ -54,7 +56,7 @@ pub struct Readers {
 }
 
 impl Readers {
-    /// Rules that name no readers.
+    /// Access rules that grant no principal read access.
     pub const NONE: Self = Self {
         parties: &[],
         everybody: &[],

@@ -14,7 +14,7 @@ pub const MAX_BLOCK_ENVELOPES: usize = MAX_ENVELOPE_BYTES / MIN_ENVELOPE_BYTES;
 pub const MAX_BLOCK_BYTES: usize = BLOCK_HEADER_BYTES + MAX_ENVELOPE_BYTES;
 /// Maximum number of CONT records after one head record.
 pub const MAX_CONTS: usize = MAX_CONT_COUNT;
-/// Maximum number of earlier records that one block may cite.
+/// Maximum number of earlier records that one block's refunds, disputes and reprices may refer to.
 pub const MAX_CITED: usize = MAX_CITED_RECORDS;
 /// Domain separator for a price quote's signature and ID.
 pub const QUOTE_PREFIX: &[u8] = b"tallystick/quote/v1\0";
@@ -22,7 +22,7 @@ pub const QUOTE_PREFIX: &[u8] = b"tallystick/quote/v1\0";
 pub const RECOVERY_RANGE_NS: std::ops::RangeInclusive<u64> = MIN_RECOVERY_NS..=MAX_RECOVERY_NS;
 /// Domain separator for an exchange quote's signature and ID.
 pub const EXCHANGE_PREFIX: &[u8] = b"tallystick/exchange/v1\0";
-/// Execution cost of a netting record, in units of one correction record.
+/// Execution cost of a netting record, where a correction record (such as a refund) costs 1.
 ///
 /// The leader puts at most 16 netting records in a block.
 pub const NETTING_WORK: usize = 16;

@@ -48,27 +48,27 @@ pub mod kind {
     pub const TOP_UP: u16 = 0x0502;
     /// Redeems a voucher that the payer signed.
     pub const VOUCHER: u16 = 0x0503;
-    /// Closes a channel: immediately for the payee, after the challenge period for the payer.
+    /// Closes a channel.
     pub const CHANNEL_CLOSE: u16 = 0x0504;
     /// Creates a draft rate card.
     pub const CARD: u16 = 0x0601;
     /// Adds one price line to a draft rate card.
     pub const PRICE: u16 = 0x0602;
-    /// Publishes a complete draft, which is then immutable.
+    /// Publishes a complete draft rate card, making it immutable.
     pub const CARD_PUBLISH: u16 = 0x0603;
     /// Sets money aside to subsidize a principal's charges.
     pub const GRANT: u16 = 0x0701;
     /// Ends a grant and returns its unreserved funds.
     pub const CLAW_BACK: u16 = 0x0702;
-    /// Declares that two principals are related, or no longer are.
+    /// Declares that two principals are related parties, or no longer are.
     pub const RELATION: u16 = 0x0703;
     /// Sets or removes a spending limit.
     pub const LIMIT: u16 = 0x0801;
     /// Publishes or replaces a time zone's table of UTC offsets.
     pub const ZONE: u16 = 0x0802;
-    /// Places a SPEND key under a parent whose limits also apply.
+    /// Makes a SPEND key the child of another key, whose limits then also apply to it.
     pub const DELEGATE: u16 = 0x0803;
-    /// Revokes a SPEND key and all its descendants.
+    /// Revokes a SPEND key and all keys delegated from it.
     pub const KILL: u16 = 0x0804;
     /// Returns all or part of an earlier payment to its payer.
     pub const REFUND: u16 = 0x0901;
@@ -82,7 +82,7 @@ pub mod kind {
     pub const TICK: u16 = 0x0a01;
     /// Commits a Raft membership change that affects exactly one node.
     pub const MEMBERS: u16 = 0x0a02;
-    /// Enrolls an account in netting, or changes its terms.
+    /// Enrolls an account in netting, or changes its netting terms.
     pub const JOIN: u16 = 0x0b01;
     /// Closes a netting window and opens the next.
     pub const WINDOW_CLOSE: u16 = 0x0b02;
@@ -92,15 +92,15 @@ pub mod kind {
     pub const FAIL: u16 = 0x0b04;
     /// Upgrades the ledger's rules.
     pub const UPGRADE: u16 = 0x0c01;
-    /// Suspends or resumes an account, citing a publicly verifiable reference.
+    /// Suspends or resumes an account, giving the reference of the legal order.
     pub const SUSPEND: u16 = 0x0c02;
     /// Sets the retention period and per-principal quota of idempotency keys.
     pub const REFERENCE_WINDOW: u16 = 0x0c03;
-    /// Invites, updates, promotes or removes a node.
+    /// Proposes to invite, update, promote or remove a node.
     pub const NODE: u16 = 0x0c04;
-    /// Sets how many operators must approve a proposal.
+    /// Proposes a new number of operators that must approve each proposal.
     pub const QUORUM: u16 = 0x0c05;
-    /// Adds or removes a trusted TLS authority.
+    /// Proposes to add or remove a trusted TLS certificate authority.
     pub const AUTHORITY: u16 = 0x0c06;
     /// A continuation of the preceding head record.
     pub const CONT: u16 = 0xffff;
@@ -132,11 +132,11 @@ pub mod table {
     pub const CARD: u16 = 11;
     /// One price line of a rate card.
     pub const PRICE_LINE: u16 = 12;
-    /// A redeemed quote with its prices and the amount committed under it.
+    /// A quote that has been used, with its prices and the amount counted against its cap.
     pub const QUOTE: u16 = 13;
-    /// The pricing terms of a priced hold.
+    /// The pricing terms of a hold that a rate card or quote prices.
     pub const TERMS: u16 = 14;
-    /// A payment that has been corrected, with the total refunded so far.
+    /// The running total of refunds for one payment.
     pub const CORRECTION: u16 = 15;
     /// The latest dispute over a payment.
     pub const DISPUTE: u16 = 16;
@@ -148,7 +148,7 @@ pub mod table {
     pub const SHARES: u16 = 19;
     /// A spending limit with its usage in the current window.
     pub const LIMIT: u16 = 20;
-    /// A key's rotation chain and, for a chain's first key, its delegation parent.
+    /// Links a key to the original key that it descends from by rotation.
     pub const LINE: u16 = 21;
     /// The amount that one hold or channel has counted against one spending limit.
     pub const MARK: u16 = 22;
@@ -172,11 +172,11 @@ pub mod table {
     pub const RECOVERY: u16 = 31;
     /// An unexpired exchange quote that has been used, with the total paid under it.
     pub const EXCHANGE: u16 = 32;
-    /// The rules version in block headers, if it is newer than that of the genesis.
+    /// The rules version in block headers.
     pub const RULES: u16 = 33;
     /// An operator proposal that is waiting for a quorum of signatures.
     pub const ORDER: u16 = 34;
-    /// The debt limit that a deferred unit's issuer has approved for an account.
+    /// The most that an account may owe in netting, as approved by the deferred unit's issuer.
     pub const ADMISSION: u16 = 35;
     /// The key that signed a redeemed quote.
     pub const QUOTE_KEY: u16 = 36;
@@ -198,7 +198,7 @@ pub mod table {
     pub const DESTINATION: u16 = 44;
 }
 
-/// The flags in bytes 2 to 4 of a record.
+/// The flags in bytes 2 and 3 of a record.
 pub mod flag {
     pub const UNIQUE: u16 = 1;
     pub const FINAL: u16 = 2;
@@ -782,7 +782,7 @@ impl RelationOperation {
     }
 }
 
-/// How a hold is priced: by a flat amount, a rate card or a quote.
+/// How a hold is priced: as a fixed amount, by a rate card or by a quote.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u16)]
 pub enum ReserveMode {

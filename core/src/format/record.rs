@@ -35,7 +35,8 @@ impl<'a> RecordView<'a> {
         self.u16(4)
     }
 
-    /// Returns the hash of the record's CONTs. Not for kinds that embed a signature.
+    /// Returns the hash of the record's CONT records. Do not call this for record kinds that embed
+    /// a signature.
     #[inline]
     pub fn cont_hash(self) -> Hash32 {
         array_at(self.0, 80)
@@ -46,7 +47,8 @@ impl<'a> RecordView<'a> {
         array_ref(self.0, 8)
     }
 
-    /// Returns the nonce in the last 16 bytes, for kinds that have one.
+    /// Returns the nonce in the record's last 16 bytes. Valid only for record kinds that have a
+    /// nonce.
     #[inline]
     pub fn nonce(self) -> Id16 {
         self.id16(112)
@@ -58,7 +60,7 @@ impl<'a> RecordView<'a> {
         self.id16(8)
     }
 
-    /// Returns the sequence number that a correction record cites.
+    /// Returns the sequence number of the earlier payment that this correction record refers to.
     #[inline]
     pub fn cited(self) -> u64 {
         self.u64(8)

@@ -91,7 +91,7 @@ impl Head for Channel {
     }
 }
 
-/// Closes a channel: immediately for the payee, after the challenge period for the payer.
+/// Closes a channel.
 #[derive(Debug, Clone, Copy)]
 pub struct ChannelClose {
     pub channel: Id16,
@@ -323,7 +323,7 @@ impl Head for Reprice {
     }
 }
 
-/// Places a SPEND key under a parent whose limits also apply.
+/// Makes a SPEND key the child of another key, whose limits then also apply to it.
 #[derive(Debug, Clone, Copy)]
 pub struct Delegate {
     pub key: [u8; 32],
@@ -350,7 +350,7 @@ impl Head for Delegate {
     }
 }
 
-/// Revokes a SPEND key and all its descendants.
+/// Revokes a SPEND key and all keys delegated from it.
 #[derive(Debug, Clone, Copy)]
 pub struct Kill {
     pub key: [u8; 32],
@@ -489,7 +489,7 @@ impl Head for MandateEnd {
     }
 }
 
-/// Adds or removes a trusted TLS authority.
+/// Proposes to add or remove a trusted TLS certificate authority.
 #[derive(Debug, Clone, Copy)]
 pub struct Authority {
     pub operation: Option<AuthorityOperation>,
@@ -543,7 +543,7 @@ impl Head for Members {
     }
 }
 
-/// Invites, updates, promotes or removes a node.
+/// Proposes to invite, update, promote or remove a node.
 #[derive(Debug, Clone, Copy)]
 pub struct Node {
     pub operation: Option<NodeOperation>,
@@ -570,7 +570,7 @@ impl Head for Node {
     }
 }
 
-/// Sets how many operators must approve a proposal.
+/// Proposes a new number of operators that must approve each proposal.
 #[derive(Debug, Clone, Copy)]
 pub struct Quorum {
     pub quorum: u16,
@@ -900,7 +900,7 @@ impl Head for Fail {
     }
 }
 
-/// Enrolls an account in netting, or changes its terms.
+/// Enrolls an account in netting, or changes its netting terms.
 #[derive(Debug, Clone, Copy)]
 pub struct Join {
     pub account: Id16,
@@ -1019,7 +1019,7 @@ impl Head for Card {
     }
 }
 
-/// Publishes a complete draft, which is then immutable.
+/// Publishes a complete draft rate card, making it immutable.
 #[derive(Debug, Clone, Copy)]
 pub struct CardPublish {
     pub card: Id16,
@@ -1303,7 +1303,7 @@ impl Head for Grant {
     }
 }
 
-/// Declares that two principals are related, or no longer are.
+/// Declares that two principals are related parties, or no longer are.
 #[derive(Debug, Clone, Copy)]
 pub struct Relation {
     pub operation: Option<RelationOperation>,
@@ -1330,7 +1330,7 @@ impl Head for Relation {
     }
 }
 
-/// Suspends or resumes an account, citing a publicly verifiable reference.
+/// Suspends or resumes an account, giving the reference of the legal order.
 #[derive(Debug, Clone, Copy)]
 pub struct Suspend {
     pub operation: Option<SuspendOperation>,

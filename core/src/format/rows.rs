@@ -805,7 +805,7 @@ impl PriceLineRow {
     }
 }
 
-/// A redeemed quote with its prices and the amount committed under it.
+/// A quote that has been used, with its prices and the amount counted against its cap.
 #[derive(Debug, Clone)]
 pub struct QuoteRow {
     pub quote: Id16,
@@ -858,7 +858,7 @@ impl QuoteRow {
     }
 }
 
-/// The pricing terms of a priced hold.
+/// The pricing terms of a hold that a rate card or quote prices.
 #[derive(Debug, Clone)]
 pub struct TermsRow {
     pub hold: Id16,
@@ -911,7 +911,7 @@ impl TermsRow {
     }
 }
 
-/// A payment that has been corrected, with the total refunded so far.
+/// The running total of refunds for one payment.
 #[derive(Debug, Clone)]
 pub struct CorrectionRow {
     pub cited: u64,
@@ -1262,7 +1262,7 @@ impl LimitRow {
     }
 }
 
-/// A key's rotation chain and, for a chain's first key, its delegation parent.
+/// Links a key to the original key that it descends from by rotation.
 #[derive(Debug, Clone)]
 pub struct LineRow {
     pub key: [u8; 32],
@@ -1781,7 +1781,7 @@ impl ExchangeRow {
     }
 }
 
-/// The rules version in block headers, if it is newer than that of the genesis.
+/// The rules version in block headers.
 #[derive(Debug, Clone)]
 pub struct RulesRow {
     pub version: u16,
@@ -1851,7 +1851,7 @@ impl OrderRow {
     }
 }
 
-/// The debt limit that a deferred unit's issuer has approved for an account.
+/// The most that an account may owe in netting, as approved by the deferred unit's issuer.
 #[derive(Debug, Clone)]
 pub struct AdmissionRow {
     pub account: Id16,

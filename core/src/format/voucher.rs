@@ -14,7 +14,7 @@ pub const VOUCHER_BODY_BYTES: usize = 32 + 16 + 16 + 24;
 pub struct Voucher<'a>(RecordView<'a>);
 
 impl<'a> Voucher<'a> {
-    /// Returns `None` if the record is not a VOUCHER.
+    /// Wraps a VOUCHER record, or returns `None` for any other kind.
     #[inline]
     pub fn of(record: RecordView<'a>) -> Option<Self> {
         (record.kind() == kind::VOUCHER).then_some(Self(record))

@@ -1,4 +1,4 @@
-//! In-memory chunks of history postings, which link accounts to records.
+//! In-memory chunks of the history index. Each entry ("posting") links an account to a record.
 //!
 //! A posting is 8 bytes and identifies its account by its permanent slot in the kernel's table.
 //! Sorting such integers takes a few nanoseconds each, and each account's ID is looked up only once
@@ -9,16 +9,18 @@ use super::search::Search;
 use crate::format::Id16;
 use crate::kernel::Slot;
 
-/// Maximum records per chunk. With one more block, offsets still fit in 24 bits.
+/// Maximum records per chunk. Record offsets fit in 24 bits even if a chunk overshoots by one
+/// block.
 pub const MAX_CHUNK_RECORDS: u64 = 1 << 23;
 /// Bits sorted per radix sort pass, chosen so that the counters fit in L1 cache.
 const DIGIT_BITS: u32 = 11;
-/// Number of postings that a search scans between checks of its result limit.
+/// Number of index entries that a search scans before it checks its result limit again.
 const PIECE: usize = 16_384;
 const SLOT_SHIFT: u32 = 32;
 const PLACE_SHIFT: u32 = 8;
 
-/// Packs an account slot, a record's offset in its chunk and a tag into a `u64`.
+/// Packs an account's slot, a record's offset in the chunk and a filter tag into one `u64` index
+/// entry.
 #[inline]
 pub fn posting(slot: Slot, place: u32, tag: u8) -> u64 {
     u64::from(slot) << SLOT_SHIFT | u64::from(place << PLACE_SHIFT | u32::from(tag))
@@ -29,13 +31,13 @@ fn slot_of(posting: u64) -> Slot {
     (posting >> SLOT_SHIFT) as Slot
 }
 
-/// The history postings for a contiguous range of sequence numbers.
+/// The history index entries for a contiguous range of sequence numbers.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Chunk {
     pub first_sequence: u64,
     /// Sequence number just past the end of the chunk.
     pub end_sequence: u64,
-    /// Whether the chunk ends here. If not, more postings will be collected for it.
+    /// Whether the chunk is complete. If false, later records will add more entries to it.
     pub is_complete: bool,
     /// The packed postings in log order. An (account, record) pair may be repeated.
     pub postings: Vec<u64>,
@@ -104,7 +106,8 @@ impl Groups {
         &self.slots
     }
 
-    /// Encodes the groups as index pages. `ids` has the account ID of each slot.
+    /// Encodes the grouped entries as index pages. `ids` holds the account ID for each of
+    /// `slots()`.
     pub fn pack(&self, ids: &[Id16]) -> Vec<Page> {
         let number = |id: &Id16| u128::from_be_bytes(*id);
         // IDs are hashes, so their first 8 bytes almost always decide the order, in half the
@@ -137,7 +140,7 @@ fn place_of(posting: u64) -> u32 {
     posting as u32 >> PLACE_SHIFT
 }
 
-/// Calls `call` once per record with its sequence number and combined tags.
+/// Calls `call` once per record in `postings`, with its sequence number and the union of its tags.
 fn each(postings: &[u64], first_sequence: u64, mut call: impl FnMut(u64, u8)) {
     for same in postings.chunk_by(|a, b| place_of(*a) == place_of(*b)) {
         let tag = same.iter().fold(0, |tag, &posting| tag | posting as u8);
@@ -178,7 +181,8 @@ pub fn search_postings(postings: &[u64], first_sequence: u64, slot: Slot, search
     }
 }
 
-/// Returns the start of the last batch in `start..end`, at a record boundary.
+/// Returns where the last batch of about `PIECE` entries in `start..end` starts, without splitting
+/// a record's entries.
 fn piece_start(range: &[u64], start: usize, end: usize) -> usize {
     let Some(from) = end.checked_sub(PIECE).filter(|&from| from > start) else {
         return start;
@@ -187,7 +191,8 @@ fn piece_start(range: &[u64], start: usize, end: usize) -> usize {
     start + range[start..from].partition_point(|&posting| place_of(posting) < place)
 }
 
-/// Returns the end of the first batch in `start..end`, at a record boundary.
+/// Returns where the first batch of about `PIECE` entries in `start..end` ends, without splitting a
+/// record's entries.
 fn piece_end(range: &[u64], start: usize, end: usize) -> usize {
     let to = start + PIECE;
     if to >= end {

@@ -25,7 +25,7 @@ struct Input {
 }
 
 impl Input {
-    /// Copies the next entry to `packer` and returns the following account, if any.
+    /// Copies the next entry to `packer` and returns the account ID of the entry after it, if any.
     fn move_entry(&mut self, packer: &mut Packer) -> Result<Option<Id16>, PageError> {
         let page = PageView::parse(&self.page)?;
         page.each(self.next_entry, |sequence, tag| packer.push(sequence, tag))?;
@@ -49,7 +49,8 @@ pub struct Merge {
 }
 
 impl Merge {
-    /// Creates a merge of runs in log order that start at sequence number `base`.
+    /// Creates a merge of `input_count` sorted runs, given in log order. The first starts at
+    /// sequence number `base`.
     pub fn new(base: u64, input_count: usize) -> Self {
         Self {
             inputs: (0..input_count).map(|_| Input::default()).collect(),

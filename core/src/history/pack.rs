@@ -1,4 +1,4 @@
-//! Encodes sorted history postings as pages.
+//! Encodes sorted history index entries as pages.
 //!
 //! A page ends as soon as its directory and entries reach 32 KiB, even in the middle of an account,
 //! which then continues on the next page. Page boundaries depend only on the postings.
@@ -58,7 +58,8 @@ impl Packer {
         }
     }
 
-    /// Sets the account for the following postings. Accounts must not decrease.
+    /// Sets the account for subsequent `push` calls. Account IDs must come in ascending order, with
+    /// repeats allowed.
     pub fn begin(&mut self, account: Id16) {
         if account != self.account {
             self.end_entry();

@@ -1,4 +1,4 @@
-//! Searches for one account's history postings.
+//! Searches the history index for the records that involve one account.
 //!
 //! The sources (the kernel's in-memory postings, chunks and pages) cover disjoint ranges of
 //! sequence numbers. The caller visits them in search order and narrows the range as it goes. No
@@ -15,7 +15,7 @@ pub struct Accept {
     pub always: [bool; 256],
     /// The tags that match only if the sequence number is in `listed`.
     pub if_listed: [bool; 256],
-    /// Sequence numbers, in ascending order.
+    /// The sequence numbers that `if_listed` tags are matched against, in ascending order.
     pub listed: Vec<u64>,
 }
 

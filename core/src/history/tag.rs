@@ -1,4 +1,5 @@
-//! The one-byte tag of a posting, which lets most filters avoid reading the record.
+//! The one-byte tag in each history index entry, which lets most filters run without reading the
+//! record.
 //!
 //! | bits | meaning |
 //! |---|---|
@@ -11,5 +12,6 @@ pub use crate::format::records::history_tag as of_kind;
 /// The bits that encode the record kind.
 pub const KIND_MASK: u8 = 0x3F;
 pub const REFUSED: u8 = 0x40;
-/// Set if the expiry sweep that ran before the record affected the account.
+/// Set if the account was affected by an expiry (of a hold, for example) processed just before the
+/// record.
 pub const SWEPT: u8 = 0x80;

@@ -190,7 +190,8 @@ impl PyRaftCore {
         PyList::new(py, rows)
     }
 
-    /// Keeps the frame's payload objects for the entries that are in the unapplied log.
+    /// Caches the Python payload objects of the frame's entries that are in the log but not yet
+    /// applied.
     fn adopt(&mut self, py: Python<'_>, frame: &PyFrame) {
         let log = &self.engine.raft().raft_log;
         let kept = log.applied + 1..=log.last_index();

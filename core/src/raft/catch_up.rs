@@ -13,7 +13,8 @@ use super::setup::{invalid, Refusal};
 use super::store::Want;
 
 impl RaftEngine {
-    /// Returns the new disk read requests, each with the ID of one waiting follower.
+    /// Returns the new requests to read log entries from disk, each with the ID of a follower that
+    /// needs the entries.
     ///
     /// Each is returned once and stays open until [`RaftEngine::fetched`] is called for it.
     pub fn take_wants(&mut self) -> Vec<(Want, u64)> {
@@ -79,7 +80,8 @@ impl RaftEngine {
         ids
     }
 
-    /// Sends appends to a follower until it is paused, caught up or needs another read.
+    /// Sends AppendEntries messages to a follower until it is paused, is caught up, or needs
+    /// entries from disk.
     fn feed(&mut self, id: u64) {
         let last = self.raw.raft.raft_log.last_index();
         while let Some(peer) = self.raw.raft.prs().get(id) {

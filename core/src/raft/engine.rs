@@ -138,7 +138,8 @@ impl RaftEngine {
         self.raw.raft.set_randomized_election_timeout(base + extra);
     }
 
-    /// After a term or role change, redraws the timeout and drops a non-leader's fetches.
+    /// After a term or role change, picks a new random election timeout and, unless leader, cancels
+    /// pending disk reads.
     ///
     /// Call this after anything that may change the term or role.
     pub(super) fn settle(&mut self) {
@@ -319,7 +320,8 @@ impl RaftEngine {
         }
     }
 
-    /// Reports lost messages to a peer, which switches it to probe mode.
+    /// Reports that messages to a peer were lost, so that replication to that peer switches to
+    /// probe mode.
     pub fn report_unreachable(&mut self, id: u64) {
         self.raw.report_unreachable(id);
     }

@@ -55,7 +55,8 @@ fn append(from: u64, term: u64, previous: (u64, u64), entries: Vec<Entry>, commi
     append
 }
 
-/// Takes all Readies. Returns the last number, deferred messages and committed entries.
+/// Processes every pending `Ready`. Returns the last one's number, the messages to send after
+/// persisting, and the committed entries.
 fn drain(engine: &mut RaftEngine) -> (u64, Vec<Message>, Vec<Entry>) {
     let (mut number, mut waiting, mut committed) = (0, Vec::new(), Vec::new());
     while let Some(ready) = engine.ready() {
@@ -344,7 +345,8 @@ const KINDS: [MessageType; 11] = [
     MessageType::MsgRequestPreVoteResponse,
 ];
 
-/// Generates messages with small, plausible values, which get further than random bytes.
+/// Generates messages with small, plausible field values, which pass more validation checks than
+/// random bytes would.
 fn hostile_frame() -> impl Strategy<Value = Message> {
     let words = (0..8u64, 0..8u64, 0..8u64, 0..8u64, 0..8u64, 0..8u64);
     let entries = proptest::collection::vec((1..8u64, 0..3u8), 0..4);

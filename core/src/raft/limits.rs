@@ -16,13 +16,16 @@ pub const MAX_FRAME_BYTES: usize = 4 << 20;
 /// in [`MAX_FRAME_BYTES`].
 pub const MAX_SIZE_PER_MSG: u64 = (1 << 20) + (128 << 10);
 
-/// Maximum size of a frame's context: a wrapped read context or the transfer marker.
+/// Maximum size of a frame's `context` field, which holds a prefixed ReadIndex context or the
+/// leadership transfer marker.
 pub const MAX_CONTEXT_BYTES: usize = 96;
 
-/// Maximum size of the context passed to `read_index`, leaving room for the prefix.
+/// Maximum size of the context passed to `read_index`, leaving room for the prefix that makes it
+/// unique.
 pub const MAX_READ_CONTEXT_BYTES: usize = 64;
 
-/// Maximum number of reads waiting for a quorum at the leader. One batch is typical.
+/// Maximum number of ReadIndex requests waiting for a quorum at the leader. Usually only one is
+/// pending.
 pub const MAX_PENDING_READS: usize = 1024;
 
 /// Maximum total payload size of one disk read for a lagging follower.

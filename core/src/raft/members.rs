@@ -15,7 +15,8 @@ use raft::eraftpb::{ConfChange, ConfChangeType};
 use super::engine::RaftEngine;
 use super::setup::{invalid, Refusal};
 
-/// Returns the single-node change between two `[voters, learners]` sets, if any.
+/// Returns the single-node change that turns one `[voters, learners]` membership into another, if
+/// there is one.
 fn change(
     before: [&BTreeSet<u64>; 2],
     after: [&BTreeSet<u64>; 2],

@@ -45,7 +45,8 @@ fn refuse(reason: &'static str, detail: impl Into<String>) -> Admission {
     Err(FrameError::new(reason, detail))
 }
 
-/// Decides whether to process a message from `sender`. May adjust its rejection hint.
+/// Decides whether to process a message from `sender`. May adjust the log index hint in a rejected
+/// append's response.
 ///
 /// `sender` is the authenticated peer. `vote_durable` is whether this node's term and vote are on
 /// disk.

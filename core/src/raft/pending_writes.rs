@@ -29,7 +29,8 @@ impl Writes {
         });
     }
 
-    /// Marks batches up to `number` durable. Returns the batch that is safe to report.
+    /// Marks the writes up to batch `number` as durable. Returns the highest batch number that is
+    /// safe to report to raft-rs.
     pub fn finish(&mut self, number: u64) -> Option<u64> {
         let done = self.0.partition_point(|write| write.number <= number);
         let count = self.reportable(done);
@@ -41,7 +42,8 @@ impl Writes {
         }
     }
 
-    /// Returns how many of the `done` oldest writes no later write overwrites.
+    /// Returns how many of the `done` oldest writes can be reported as durable because no later
+    /// write overwrites them.
     fn reportable(&self, done: usize) -> usize {
         (1..=done)
             .rev()

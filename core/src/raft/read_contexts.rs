@@ -17,7 +17,7 @@ pub struct ReadContexts {
     count: u64,
 }
 
-/// Returns the ID of the node that created a wrapped context.
+/// Returns the ID of the node that created a prefixed ReadIndex context.
 pub fn owner(wrapped: &[u8]) -> Option<u64> {
     let word = wrapped.get(..PREFIX_BYTES)?.get(..8)?;
     Some(u64::from_le_bytes(word.try_into().ok()?))
@@ -44,7 +44,8 @@ impl ReadContexts {
         wrapped
     }
 
-    /// Returns the caller's context, or `None` if it is from another node or process.
+    /// Strips the prefix from a ReadIndex context. Returns `None` if another node or process
+    /// created it.
     pub fn unwrap(&self, wrapped: Vec<u8>) -> Option<Bytes> {
         let run = [self.id.to_le_bytes(), self.nonce.to_le_bytes()].concat();
         let mine = wrapped.len() >= PREFIX_BYTES && wrapped.starts_with(&run);

@@ -26,7 +26,7 @@ pub struct Setup {
     pub term_runs: Vec<(u64, u64)>,
     /// Index of the last entry, or 0 for an empty log.
     pub last_index: u64,
-    /// The end of the log, including at least all entries above `applied`.
+    /// The last entries of the log, including at least all entries after index `applied`.
     pub tail: Vec<Entry>,
     /// Minimum election timeout `t` in ticks. The actual timeout is drawn from `t..2t`.
     pub election_tick: usize,
@@ -45,10 +45,10 @@ pub struct Setup {
     pub nonce: u64,
 }
 
-/// The reason why the engine rejected a call. These are expected errors.
+/// The reason why the Raft engine rejected a call. Such rejections occur in normal operation.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
-    /// This node is not the leader. Holds the leader's ID, or 0 if unknown.
+    /// This node is not the leader. The value is the leader's ID, or 0 if unknown.
     #[error("this node is not the leader (leader: {0})")]
     NotLeader(u64),
     /// The proposal was not appended.

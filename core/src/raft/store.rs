@@ -1,4 +1,5 @@
-//! The in-memory log storage behind raft-rs: all terms, but only recent entries.
+//! In-memory log storage for raft-rs, which keeps the term of every entry but only the most recent
+//! entries.
 //!
 //! The caller owns the log on disk. This store keeps what raft-rs needs synchronously:
 //!
@@ -30,9 +31,9 @@ pub struct Want {
 
 #[derive(Debug, Default)]
 struct Wants {
-    /// Unanswered disk reads, as `low` to `high`.
+    /// Pending disk reads, as a map from the first log index to the exclusive end index.
     open: BTreeMap<u64, u64>,
-    /// The `low` of each read that `take_wants` has not returned yet.
+    /// The first log index of each disk read that `take_wants` has not returned yet.
     fresh: Vec<u64>,
 }
 
@@ -48,7 +49,8 @@ pub struct LogStore {
     tail_bytes: u64,
     /// Entries read from disk, held only while they are sent to followers.
     slot: Vec<Entry>,
-    /// Behind a mutex because `Storage::entries` takes `&self`. Never contended.
+    /// The pending disk reads. The mutex is needed only because `Storage::entries` takes `&self`,
+    /// and is never contended.
     wants: Mutex<Wants>,
 }
 
@@ -57,7 +59,7 @@ fn entry_cost(entry: &Entry) -> u64 {
     entry.data.len() as u64 + 24
 }
 
-/// Clones entries up to a total cost of `max`, but always at least one.
+/// Clones entries until their total size would exceed `max`, but always clones at least one.
 fn take_limited<'a>(entries: impl Iterator<Item = &'a Entry>, max: Option<u64>) -> Vec<Entry> {
     let mut used = 0u64;
     let mut taken = Vec::new();
@@ -72,7 +74,8 @@ fn take_limited<'a>(entries: impl Iterator<Item = &'a Entry>, max: Option<u64>) 
 }
 
 impl LogStore {
-    /// Creates a store from the log's term runs and its most recent entries.
+    /// Creates a store from the (first index, term) of each term in the log, and the most recent
+    /// entries.
     ///
     /// # Errors
     ///
@@ -157,12 +160,14 @@ impl LogStore {
         self.last_index + 1 - self.tail.len() as u64
     }
 
-    /// Returns the total cost of the entries in memory, in bytes.
+    /// Returns the total size in bytes of the entries in memory, including a fixed overhead per
+    /// entry.
     pub fn tail_bytes(&self) -> u64 {
         self.tail_bytes
     }
 
-    /// Appends entries, replacing any existing ones from their first index.
+    /// Appends entries, first removing any existing entries at or after the first new entry's
+    /// index.
     ///
     /// # Panics
     ///
@@ -207,7 +212,8 @@ impl LogStore {
         }
     }
 
-    /// Evicts entries up to `index` while over `keep_bytes`. Returns the first index kept.
+    /// Evicts entries up to `index` as long as the cache exceeds `keep_bytes`. Returns the first
+    /// index kept.
     ///
     /// `index` must not exceed the applied index.
     pub fn trim(&mut self, index: u64, keep_bytes: u64) -> u64 {

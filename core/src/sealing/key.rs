@@ -36,7 +36,8 @@ impl Key {
     }
 }
 
-/// Returns a graviola key if the CPU has the instructions that graviola needs.
+/// Creates a key for the faster `graviola` crate, if the CPU has the instructions that the crate
+/// needs.
 #[cfg(all(feature = "quick-signing", target_arch = "x86_64"))]
 fn quick_key(seed: &[u8; 32]) -> Option<graviola::signing::eddsa::Ed25519SigningKey> {
     macro_rules! has {

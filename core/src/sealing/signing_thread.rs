@@ -45,7 +45,7 @@ pub struct Batch {
 }
 
 impl Batch {
-    /// Signs whatever is unfinished and returns each signed header with its records.
+    /// Completes the remaining signing requests and returns each signed header with its records.
     pub fn finish(&self) -> Vec<(Option<Sealed>, &[u8])> {
         self.work();
         let orders = self.orders.iter();

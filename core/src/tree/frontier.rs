@@ -7,13 +7,14 @@
 use super::hash::{empty_root, fold_level, node_hash};
 use crate::format::Hash32;
 
-/// Subtrees of 256, 65,536, … leaves are reported, to be stored for building proofs.
+/// Tree levels between stored subtree roots. Subtrees of 256, 65,536, … leaves are stored for
+/// building proofs.
 const LEVEL_BITS: u32 = 8;
 
 /// A complete subtree of `256^level` leaves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Subtree {
-    /// At least 1.
+    /// The subtree has `256^level` leaves. Always at least 1.
     pub level: u8,
     /// Position among the subtrees of this level, from 0.
     pub index: u64,

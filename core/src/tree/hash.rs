@@ -11,13 +11,14 @@ use crate::format::{sha256, Hash32};
 
 const LEAF_PREFIX: &[u8] = &[0];
 const NODE_PREFIX: &[u8] = &[1];
-/// Up to this many messages are hashed one at a time instead of in parallel lanes.
+/// Up to this many messages are hashed one at a time instead of in parallel with SIMD.
 const FEW: usize = 4;
 
 /// Reusable, pre-padded SHA-256 blocks for hashing many messages of equal length.
 pub(super) struct Padded {
     hasher: Hasher,
-    /// For each block position in a message, one block per lane.
+    /// The SHA-256 input blocks, indexed by position in the message and then by message (SIMD
+    /// lane).
     blocks: Vec<[Block; LANES]>,
     prefix_bytes: usize,
     data_bytes: usize,
@@ -125,7 +126,7 @@ pub(super) fn fold_level(level: &mut Vec<Hash32>) {
     }
 }
 
-/// Hashes the first `pairs` pairs of `level` in place, using parallel lanes.
+/// Hashes the first `pairs` pairs of nodes in `level` in place, several pairs at a time with SIMD.
 fn fold_pairs(level: &mut [Hash32], pairs: usize) {
     let mut padded = Padded::new(Hasher::fastest(), NODE_PREFIX, 64);
     let mut done = 0;

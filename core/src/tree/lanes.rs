@@ -65,7 +65,7 @@ impl Hasher {
         return self == Self::Serial;
     }
 
-    /// Returns the number of messages that it hashes in parallel.
+    /// Returns the number of messages that this implementation hashes in parallel.
     pub fn width(self) -> usize {
         match self {
             Self::Serial => 1,
@@ -73,7 +73,8 @@ impl Hasher {
         }
     }
 
-    /// Hashes padded messages, one per lane. Only the first `used` results are meaningful.
+    /// Hashes padded messages in parallel. Only the first `used` of the returned hashes are
+    /// meaningful.
     ///
     /// `message` is indexed by block position and then by lane.
     pub fn hash(self, message: &[[Block; LANES]], used: usize) -> [Hash32; LANES] {
@@ -142,7 +143,8 @@ mod avx2 {
         };
     }
 
-    /// Transposes the blocks into big-endian words, indexed by position and then lane.
+    /// Transposes SHA-256 input blocks into big-endian words, indexed by word position and then by
+    /// message.
     #[inline(always)]
     fn by_position(blocks: &[Block; LANES]) -> [[u32; LANES]; 16] {
         let mut words = [[0; LANES]; 16];

@@ -39,7 +39,8 @@ const CHUNK_ITEMS: usize = 4_096;
 const MIN_CHUNK_ITEMS: usize = 32;
 /// Number of parts that a failed batch is split into.
 const SEARCH_PARTS: usize = 16;
-/// Minimum size of a split batch. It costs about as much as three single checks.
+/// Minimum size of each part of a failed batch. Verifying such a part costs about as much as three
+/// single signatures.
 const MIN_PART_ITEMS: usize = 8;
 /// A failed batch of at most this size is verified one signature at a time.
 const MAX_SINGLE_CHECKS: usize = 16;
@@ -58,7 +59,7 @@ pub struct Item<'a> {
 /// The source of the random coefficients in batch verification.
 #[derive(Debug, Clone, Copy)]
 pub struct Seed<'a> {
-    /// 32 bytes that signers cannot predict, fresh for each external call.
+    /// 32 random bytes that signers cannot predict. The caller supplies new ones for each call.
     pub secret: &'a [u8; 32],
     /// Selects an independent random stream.
     pub lane: Lane,
@@ -68,13 +69,13 @@ pub struct Seed<'a> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u32)]
 pub enum Lane {
-    /// Envelope header signatures. Their keys recur and are cached.
+    /// Envelope header signatures. The same public keys recur, so they are cached.
     Headers = 0,
     /// Proofs of possession. Each key occurs once and is not cached.
     Possessions = 1,
     /// Voucher signatures. Channel keys recur and are cached.
     Vouchers = 2,
-    /// Prime-order checks of new keys.
+    /// Checks that newly registered public keys have prime order.
     Orders = 3,
 }
 
@@ -304,7 +305,8 @@ mod tests {
         (prepared, keys)
     }
 
-    /// Tests the equation directly: if it never held, `verify_batch` would only be slower.
+    /// Tests the batch equation directly. If it always failed, `verify_batch` would still be
+    /// correct, so other tests would pass.
     #[test]
     fn the_batch_equation_holds_for_good_and_only_for_good() {
         for count in [1, 2, 30, 250] {

@@ -20,7 +20,8 @@ pub struct BlockContext<'a> {
     pub rules: InForce<'a>,
 }
 
-/// The counts of a valid block and the log position after it.
+/// A valid block's counts (such as records and signatures) and the log position that follows the
+/// block.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CheckedBlock {
     /// Number of records, including CONT records.

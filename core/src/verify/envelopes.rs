@@ -19,7 +19,8 @@ use crate::format::{cont_hash, Code, EnvelopeView, Hash32, Heads, Possession, Re
 use crate::threads::run_tasks;
 use crate::tree;
 
-/// Records per hashing task. An envelope with twice as many is split across threads.
+/// Number of records per hashing task. An envelope with at least twice this number is split across
+/// threads.
 const TASK_RECORDS: u32 = 1_024;
 /// Minimum number of keys worth checking on a separate thread.
 const TASK_KEYS: usize = 16;
@@ -123,7 +124,7 @@ fn group_by_records<'a>(envelopes: &[EnvelopeView<'_>], indexes: &'a [usize]) ->
     groups
 }
 
-/// Checks an envelope's header against the computed `root`, and its CONT hashes.
+/// Checks an envelope's CONT hashes, and that its header contains the computed Merkle `root`.
 fn check_content(envelope: EnvelopeView<'_>, root: &Hash32) -> Result<(), Refusal> {
     if root != envelope.header().records_root() {
         return Err(Refusal::new(
@@ -212,7 +213,8 @@ fn acceptable(registrations: &[Registration<'_>], random: &mut impl RngCore) -> 
     points.iter().map(is_good).collect()
 }
 
-/// Rejects each envelope at its first failed registration, unless already rejected.
+/// Rejects each envelope with the error of its first invalid new key, unless it is already
+/// rejected.
 fn refuse_first(
     registrations: &[Registration<'_>],
     holds: &[bool],

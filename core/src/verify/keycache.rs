@@ -15,7 +15,8 @@ const GENERATION_KEYS: usize = 32_768;
 
 static CACHE: LazyLock<Mutex<Generations>> = LazyLock::new(Mutex::default);
 
-/// A two-generation cache that evicts keys unused for a whole generation.
+/// A cache that keeps a current and a previous set of keys. Keys not used again before the next
+/// swap are evicted.
 #[derive(Default)]
 struct Generations {
     young: HashMap<[u8; 32], EdwardsPoint>,

@@ -15,9 +15,11 @@ use rand_core::RngCore;
 
 /// Number of random subsets to test. Each misses a bad point with probability 1/2.
 const ROUNDS: usize = 64;
-/// Points per subset-sum table. Building 2^6 sums costs about as much as 64 rounds.
+/// Number of points per table of subset sums. Building the 2^6 sums costs about as much as using
+/// them in 64 rounds.
 const TABLE_POINTS: usize = 6;
-/// Fewer points are checked individually, as a batch costs `ROUNDS` multiplications.
+/// Minimum number of points for a batch check, which costs `ROUNDS` multiplications. Fewer points
+/// are checked one by one.
 const MIN_BATCH: usize = 160;
 /// Number of parts that a failed batch is split into.
 const SEARCH_PARTS: usize = 8;

@@ -1,4 +1,5 @@
-//! Checks that a block's rules version is current or approved (format.md section 8).
+//! Checks that a block keeps the current rules version or carries an approved upgrade (format.md
+//! section 8).
 
 use super::{verify_strict, Item};
 use crate::format::{

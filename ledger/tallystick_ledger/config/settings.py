@@ -116,7 +116,8 @@ def complaint(
     variables: Iterable[str] = (),
     error_at: ErrorAt = toml_error,
 ) -> str:
-    """Formats the most relevant pydantic error, naming its file line or variable.
+    """Formats the most relevant pydantic error, with the file and line or the environment variable
+    that caused it.
 
     Unknown keys are reported first and missing keys last, because a misspelled key also causes a
     missing one.
@@ -137,7 +138,8 @@ def complaint(
 
 
 def unknown_setting_hint(model: type, problem: Mapping[str, Any]) -> str:
-    """Returns a hint for an `extra_forbidden` error: a similar name or missing quotes.
+    """Returns a hint for an unknown setting (`extra_forbidden`), suggesting a similar name or
+    missing quotes.
 
     TOML reads `[routes.gpt-4.1]` as a section `1` inside `gpt-4`, so an unknown section directly
     below a user-chosen name is probably the rest of that name. `model` describes the whole file.

@@ -62,7 +62,7 @@ def decode_text(data: bytes) -> str:
 
 
 def tidy_lines(text: str) -> str:
-    """Strips whitespace around each line, and leading and trailing blank lines.
+    """Strips whitespace from both ends of each line, and removes leading and trailing blank lines.
 
     Used for formats that are compared byte for byte, such as receipts and checkpoints.
     """
@@ -71,7 +71,7 @@ def tidy_lines(text: str) -> str:
 
 
 def place(before: str) -> tuple[int, int]:
-    """Returns the 1-based line and column of the position that follows `before`."""
+    """Returns the 1-based line and column of the character that follows the text `before`."""
     return before.count("\n") + 1, len(before) - (before.rfind("\n") + 1) + 1
 
 

@@ -62,7 +62,9 @@ class AppliedRows:
         return list(accumulate(self.effect_counts))
 
     def results_of(self, first_record: int, count: int) -> bytes:
-        """Returns the results of `count` records, starting at block index `first_record`."""
+        """Returns the results of `count` records, starting with the block's record at index
+        `first_record`.
+        """
         results = bytearray(RESULT_BYTES * count)
         starts = range(0, len(self.sparse_results), SPARSE.size)
         start, end = (

@@ -71,7 +71,8 @@ def reserves(
     *,
     unique: bool = False,
 ) -> bytes:
-    """Encodes one flat RESERVE record for each row of the given columns.
+    """Encodes one fixed-amount RESERVE record (no rate card or quote) for each row of the given
+    columns.
 
     Args:
         payers: Payer account ids, 16 bytes per record.
@@ -188,7 +189,7 @@ class _Grid:
             self._put_column(word + part, source[part::words])
 
     def put_references(self, word: int, references: bytes | None, *, unique: bool) -> None:
-        """Writes the references, which must be non-zero if `unique` is set."""
+        """Writes one reference into each record. References must be non-zero if `unique` is set."""
         if unique:
             error = RecordError(Code.BAD_FIELD, "UNIQUE requires a non-zero reference")
             _refuse_zero_ids(_ZERO_ID if references is None else references, error)
@@ -231,7 +232,9 @@ def _count_of(name: str, data: bytes, size: int) -> int:
 
 
 def _halves(values: Numbers) -> tuple[Numbers, ...]:
-    """Splits values into low and high 64-bit columns, omitting an all-zero high one."""
+    """Splits 128-bit values into a low and a high 64-bit column. The high column is omitted if it
+    is all zeros.
+    """
     if isinstance(values, array) or max(values, default=0) <= limits.MAX_U64:
         return (values,)
     pairs = [divmod(value, 1 << _U64_BITS) for value in values]

@@ -34,7 +34,7 @@ def cont_count(content_bytes: int) -> int:
 
 
 def encode(content: bytes, nonces: bytes) -> bytes:
-    """Encodes up to 64 x 104 bytes as CONT records, padding the last one with zeros.
+    """Encodes data as up to 64 CONT records of 104 payload bytes each, zero-padding the last.
 
     `nonces` has 16 random bytes per CONT record.
 
@@ -57,7 +57,8 @@ def encode(content: bytes, nonces: bytes) -> bytes:
 
 
 def join(record: Record, content: bytes, nonces: bytes) -> bytes:
-    """Encodes a head record followed by the CONT records that carry `content`.
+    """Encodes a record's first 128 bytes (its head) followed by the CONT records that carry
+    `content`.
 
     `nonces` holds 16 random bytes for the head and for each CONT record. Empty content produces
     only the head.
@@ -101,14 +102,16 @@ def check(record: BytesLike) -> None:
 
 
 def cont_hash(conts: BytesLike) -> bytes:
-    """Returns the hash with which a head record commits to its CONT records."""
+    """Returns the hash of a record's CONT records, which is stored in the record's first 128
+    bytes.
+    """
     digest = hashlib.sha256(CONT_DOMAIN)
     digest.update(conts)
     return digest.digest()
 
 
 def split(data: BytesLike) -> tuple[BytesLike, BytesLike]:
-    """Splits an encoded record into its head and its CONT records.
+    """Splits an encoded record into its head (the first 128 bytes) and its CONT records.
 
     Raises:
         FieldError: The length does not match the head's CONT count.
@@ -128,7 +131,8 @@ def split(data: BytesLike) -> tuple[BytesLike, BytesLike]:
 def read(
     record: type[Record], data: BytesLike, counts: Container[int]
 ) -> tuple[BytesLike, int, bytes]:
-    """Validates a record's structure and returns its head, flags and CONT payload.
+    """Validates a record's structure and returns its head (first 128 bytes), flags and CONT
+    payload.
 
     `data` is the head followed by its CONT records, whose number must be in `counts`.
 
@@ -148,6 +152,6 @@ def read(
 
 
 def head_and_content(data: BytesLike) -> tuple[BytesLike, bytes]:
-    """Returns an encoded record's head and the payload of its CONT records."""
+    """Returns an encoded record's head (first 128 bytes) and the payload of its CONT records."""
     head, conts = split(data)
     return head, content(conts)

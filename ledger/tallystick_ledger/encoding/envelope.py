@@ -125,7 +125,7 @@ class Header:
 
 @dataclass(frozen=True, slots=True)
 class HeadView:
-    """A head record with its CONT records, and its index in the envelope.
+    """A head (non-CONT) record, the CONT records that follow it, and its index in the envelope.
 
     `kind` is the raw value, which may not be a known `Kind`.
     """
@@ -206,7 +206,7 @@ class Envelope:
         return self.records[start : start + limits.RECORD_BYTES * (1 + cont_count)]
 
     def heads(self) -> Iterator[HeadView]:
-        """Yields each head record with its CONT records, validating the structure.
+        """Yields each head (non-CONT) record with its CONT records, validating the structure.
 
         CONT hashes are not verified. See `check_cont_hashes`.
 
@@ -235,7 +235,9 @@ class Envelope:
             pass
 
     def check_cont_hashes(self) -> None:
-        """Raises `MalformedError` if a head's hash does not match its CONT records."""
+        """Raises `MalformedError` if the CONT hash stored in a record does not match its CONT
+        records.
+        """
         for head in self.heads():
             conts = head.data[limits.RECORD_BYTES :]
             if conts and head.data[slice(*CONT_HASH_RANGE)] != cont.cont_hash(conts):
@@ -245,7 +247,7 @@ class Envelope:
 
 
 def _check_group(index: int, kind: int, data: memoryview) -> None:
-    """Validates the nonce of one head record and the CONT records that follow it."""
+    """Validates the nonce of one non-CONT record, and validates the CONT records that follow it."""
     if kind == Kind.CONT:
         raise MalformedError(f"record {index} is a CONT record without a head record")
     has_nonce = kind not in KINDS_WITHOUT_NONCE
@@ -340,7 +342,9 @@ def seal_all(wanted: Sequence[Wanted], threads: int = 1) -> list[bytes]:
 def with_sealers(
     wanted: Sequence[Wanted],
 ) -> "list[tuple[native.core.Sealer, bytes, bytes, int, bytes, bool]]":
-    """Converts `seal` arguments for the Rust core, or returns [] if it cannot be used."""
+    """Converts `seal` arguments to the form that the Rust core takes. Returns [] if the core cannot
+    be used.
+    """
     found: list[tuple[native.core.Sealer, bytes, bytes, int, bytes, bool]] = [
         (sealer, each[1], each[2], each[3], each[4], each[5])
         for each in wanted

@@ -98,12 +98,14 @@ def id_at(start: int) -> Field:
 
 
 def ids_at(start: int, most: int) -> Field:
-    """Declares a zero-padded array of up to `most` non-zero ids."""
+    """Declares a zero-padded array field that holds a maximum of `most` non-zero ids."""
     return Field(start, ID_BYTES * most, ID_BYTES, pack=b"".join, unpack=_ids)
 
 
 def items_at(start: int, most: int, item: "type[Packed]") -> Field:
-    """Declares a zero-padded array of up to `most` `Packed` items, none all zero."""
+    """Declares a zero-padded array field that holds a maximum of `most` `Packed` items. No item may
+    be all zeros.
+    """
     size = item.LAYOUT.size
 
     def pack(items: Iterable[Packed]) -> bytes:

@@ -109,7 +109,8 @@ def check_block(
 def is_upgrade(
     block: Block, ledger_id: LedgerId, operators: Sequence[PublicKey], quorum: int
 ) -> bool:
-    """Returns whether a block starts with an operator-approved UPGRADE to its version.
+    """Returns whether a block starts with an operator-approved UPGRADE to the block's rules
+    version.
 
     At least `quorum` of the genesis operator keys in `operators` must have approved it.
     """

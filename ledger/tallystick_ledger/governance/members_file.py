@@ -67,7 +67,8 @@ class History:
 
     @classmethod
     def kept(cls, file: "MembersFile") -> "History":
-        """Builds the history from a trusted members file without verifying its proofs.
+        """Builds the membership history from an already trusted members file, without verifying its
+        proofs.
 
         Raises:
             ProofError: The changes are inconsistent.
@@ -99,7 +100,9 @@ class History:
         return frozenset(each.certificate_hash for each in named) - (self.authorities or set())
 
     def named(self, certificates: Iterable[bytes]) -> tuple[bytes, ...]:
-        """Filters DER certificates to those of current authorities, without duplicates."""
+        """Returns the DER certificates that belong to currently trusted certificate authorities,
+        without duplicates.
+        """
         wanted = self.authorities or ()
         once = dict.fromkeys(certificates)
         return tuple(each for each in once if hashlib.sha256(each).digest() in wanted)
@@ -125,7 +128,9 @@ class History:
         return replace(self, authorities=known | named if adds else known - named, steps=steps)
 
     def extended(self, steps: Iterable[SignedReceipt], quorum: int | None = None) -> "History":
-        """Verifies each change against the preceding membership and appends it."""
+        """Returns the history extended by new membership changes, verifying each against the
+        membership before it.
+        """
         history = self
         for step in steps:
             membership = history.newest
@@ -159,7 +164,8 @@ class History:
         return endorsement
 
     def without_strangers(self, note: Note) -> Note:
-        """Returns the checkpoint with only the signatures of the members at its log size.
+        """Returns the checkpoint with only the signatures of nodes that were members at its log
+        size.
 
         Raises:
             ProofError: The note is not a checkpoint.

@@ -95,7 +95,8 @@ class Membership:
 
     @classmethod
     def from_rows(cls, genesis: Genesis, rows: bytes) -> Self:
-        """Builds the membership from the node table, or from the genesis if it is empty.
+        """Builds the membership from the ledger's node table. Uses the genesis nodes if the table
+        is empty.
 
         `rows` comes from `Kernel.nodes` and is empty before rules version 3.
 

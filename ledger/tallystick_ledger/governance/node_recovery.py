@@ -35,7 +35,7 @@ RECOVERY_DOMAIN: Final = b"tallystick/recovery/v1\0"
 INCARNATION_DOMAIN: Final = b"tallystick/incarnation/v1\0"
 FINGERPRINT_BYTES: Final = 16
 LOST: Final = bytes(FINGERPRINT_BYTES)
-"""The fingerprint that marks a node as lost."""
+"""The all-zero value that stands in for the incarnation fingerprint of a lost node."""
 # Long enough for operators in other time zones, but an attacker with the node's keys cannot use a
 # forgotten recovery.
 VALID_NS: Final = 3 * 24 * 3600 * 1_000_000_000
@@ -87,7 +87,9 @@ class Recovery:
 
     @classmethod
     def decode(cls, data: bytes) -> Self:
-        """Decodes a recovery, raising `SavedTextError` if it is invalid or not canonical."""
+        """Decodes a node recovery authorization, raising `SavedTextError` if it is invalid or not
+        canonical.
+        """
         if len(data) < _HEAD.size:
             raise SavedTextError("invalid node recovery: too short")
         ledger_id, until_ns, number, raft_id, count = _HEAD.unpack_from(data)
@@ -103,7 +105,9 @@ class Recovery:
 
     @property
     def digest(self) -> bytes:
-        """The recovery's SHA-256 hash, which distinguishes recoveries with the same number."""
+        """The authorization's SHA-256 hash, which tells apart two authorizations with the same
+        recovery number.
+        """
         return hashlib.sha256(self.encode()).digest()
 
     def sign(self, operator: SigningKey) -> Signature:

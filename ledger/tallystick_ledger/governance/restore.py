@@ -75,7 +75,7 @@ class Restoration:
 
     @classmethod
     def parse(cls, text: str) -> Self:
-        """Parses a restoration, raising `ProofError` if it is invalid or not canonical."""
+        """Parses a restore statement, raising `ProofError` if it is invalid or not canonical."""
         lines = text.split("\n")
         if len(lines) != _LINES + 1 or lines[0] != FIRST_LINE:
             raise ProofError("invalid restore statement: wrong first line or number of lines")
@@ -92,7 +92,7 @@ class Restoration:
 
 @dataclass(frozen=True, slots=True)
 class Decision:
-    """A restoration with the operators and nodes whose signatures were verified.
+    """A restore statement, with the operators and nodes whose signatures on it were verified.
 
     `nodes` holds the Raft ids of those that attested that their logs end there. `missing` is the
     number of further operator signatures that the genesis requires.
@@ -120,7 +120,7 @@ class Decision:
 
 
 def sign(text: str, genesis: Genesis, operator: SigningKey) -> Note:
-    """Signs a restoration with the key of an operator listed in the genesis.
+    """Signs a restore statement with the key of an operator listed in the genesis.
 
     Raises:
         ProofError: The key does not belong to a genesis operator.
@@ -131,13 +131,15 @@ def sign(text: str, genesis: Genesis, operator: SigningKey) -> Note:
 
 
 def sign_end(text: str, genesis: Genesis, raft_id: int, ledger_key: SigningKey) -> Note:
-    """Signs a restoration as a node, attesting that the node's log ends at that size."""
+    """Signs a restore statement as a node, attesting that the node's log ends at the size in the
+    statement.
+    """
     member = Membership.from_genesis(genesis).members[raft_id]
     return Note(text, (log_key(genesis, member).sign(text, ledger_key),))
 
 
 def check(note: Note, genesis: Genesis) -> Decision:
-    """Verifies a restoration's signatures and reports how many are still missing.
+    """Verifies a restore statement's signatures and reports how many are still missing.
 
     Raises:
         ProofError: The note is not a restoration of this ledger, or a signature is invalid.
@@ -159,7 +161,7 @@ def check(note: Note, genesis: Genesis) -> Decision:
 
 
 def check_all(notes: Sequence[Note], genesis: Genesis) -> tuple[Restoration, ...]:
-    """Verifies a ledger's chain of restorations and returns them, oldest first.
+    """Verifies a ledger's chain of restore statements and returns them, oldest first.
 
     Raises:
         ProofError: A restoration lacks signatures or does not follow the previous one.
@@ -180,7 +182,8 @@ def check_all(notes: Sequence[Note], genesis: Genesis) -> tuple[Restoration, ...
 
 
 def explains(restorations: Iterable[Restoration], size: int, at_s: int) -> Restoration | None:
-    """Returns the restoration that discarded a checkpoint of this size and time, if any.
+    """Returns the restore from backup that rolled back a checkpoint with this log size and time, if
+    any.
 
     Args:
         restorations: The ledger's restorations. The caller must check separately that the current
@@ -198,7 +201,8 @@ def hash_of(note: Note) -> bytes:
 
 
 def lineage(ledger_id: bytes, notes: Sequence[Note]) -> bytes:
-    """Returns the restore epoch id, which equals the ledger id until the first restore.
+    """Returns an id that changes with each restore from backup. Before the first restore, it is the
+    ledger id.
 
     It is the ledger's id until there is one.
     """
@@ -206,7 +210,9 @@ def lineage(ledger_id: bytes, notes: Sequence[Note]) -> bytes:
 
 
 def encode_all(notes: Sequence[Note]) -> str:
-    """Returns the contents of the `RESTORED` file, oldest restoration first."""
+    """Returns the contents of the `RESTORED` file, which lists the signed restore statements,
+    oldest first.
+    """
     return _BETWEEN.join(note.encode() for note in notes)
 
 

@@ -37,7 +37,7 @@ _NS_PER_S: Final = 1_000_000_000
 
 @dataclass(frozen=True, slots=True)
 class Checkpoint:
-    """The origin, size and Merkle root of the log at one point.
+    """The log's identifier (its "origin"), size and Merkle root at one point in time.
 
     See `origin_of` for the origin. `size` is the number of leaves.
     """
@@ -94,7 +94,8 @@ class Endorsement:
     has_unknown: bool = False
 
     def require(self, quorum: int | None = None) -> None:
-        """Raises `ProofError` unless `quorum` voters cosigned. The default is all voters.
+        """Raises `ProofError` unless at least `quorum` voters signed the checkpoint. `quorum`
+        defaults to all voters.
 
         With a smaller quorum, `2 * quorum - node_count` colluding nodes are enough to present a
         conflicting log.
@@ -117,12 +118,16 @@ def origin_of(genesis: Genesis) -> str:
 
 
 def log_key(genesis: Genesis, node: GenesisNode) -> NoteKey:
-    """Returns the note key with which a node signs checkpoints as the log."""
+    """Returns the public key that verifies a node's checkpoint signatures made in the C2SP "log"
+    role.
+    """
     return NoteKey(origin_of(genesis), KeyType.ED25519, node.ledger_key)
 
 
 def cosigner_key(genesis: Genesis, node: GenesisNode) -> NoteKey:
-    """Returns the note key with which a node cosigns checkpoints as a witness."""
+    """Returns the public key that verifies a node's timestamped checkpoint cosignatures (the C2SP
+    "witness" role).
+    """
     name = f"{origin_of(genesis)}/{node.raft_id}"
     return NoteKey(name, KeyType.COSIGNATURE, node.cosigner_key)
 
@@ -151,7 +156,8 @@ def sign(
     tree: tuple[int, bytes],
     log_time_ns: int,
 ) -> Note:
-    """Returns a checkpoint with one node's log signature and cosignature.
+    """Signs a checkpoint with both of a node's keys, adding a C2SP log signature and a timestamped
+    cosignature.
 
     `signing_keys` is (ledger key, cosigner key), `tree` is (size, root), and `log_time_ns` is the
     timestamp of the last block in the tree.

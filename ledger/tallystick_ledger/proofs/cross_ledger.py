@@ -78,7 +78,9 @@ class Crossing:
 
 
 def reference_of(hold: HoldId) -> int:
-    """Returns the reference that the transfer delivering a hold's payment must carry."""
+    """Returns the reference for the transfer that delivers a cross-ledger hold's payment on the
+    other ledger.
+    """
     return int.from_bytes(hold, "little")
 
 
@@ -146,7 +148,9 @@ def check_crossing(capture: SignedReceipt, transfer: SignedReceipt) -> Crossing:
 
 
 def misfit(transfer: Transfer, hold: HoldId, destination: Destination) -> str:
-    """Returns why a transfer does not deliver a hold's payment, or "" if it does."""
+    """Returns the reason why a transfer does not count as delivery of a cross-ledger hold, or "" if
+    it does.
+    """
     if transfer.reference != reference_of(hold):
         return f"the transfer's reference is not the id of hold {hold.hex()}"
     if transfer.credit_account != destination.account:
@@ -179,7 +183,8 @@ def _record(receipt: SignedReceipt) -> Record | Raw:
 
 
 def _charged(receipt: SignedReceipt, capture: Capture) -> Half:
-    """Extracts the source leg from the receipt of a successful final capture.
+    """Extracts the payer's side of a cross-ledger payment from the receipt of a successful final
+    capture.
 
     A repeated capture also succeeds, but only the capture that closed the hold has an effect, and
     only the effect names the accounts.

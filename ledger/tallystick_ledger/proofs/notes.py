@@ -1,4 +1,4 @@
-"""Signed notes in the C2SP format, as used for checkpoints and restorations.
+"""Signed notes in the C2SP format, as used for checkpoints and restore statements.
 
 A note is a text followed by signature lines:
 
@@ -38,7 +38,7 @@ _MAX_TIME_S: Final = (1 << 63) - 1  # the maximum in C2SP tlog-cosignature
 
 
 class KeyType(IntEnum):
-    """The signature type byte of a note key."""
+    """The byte that identifies a `NoteKey`'s signature type."""
 
     ED25519 = 1
     COSIGNATURE = 4

@@ -50,7 +50,8 @@ Path = tuple[bytes, ...]
 
 @dataclass(frozen=True, slots=True)
 class ProvedEffect:
-    """A 128-byte effect with its bottom-up inclusion proof in the envelope's effects tree.
+    """A 128-byte effect, with its inclusion proof (leaf to root) in the Merkle tree of the
+    envelope's effects.
 
     `position` is its index among the envelope's effects.
     """

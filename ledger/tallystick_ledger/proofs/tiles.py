@@ -57,7 +57,9 @@ def consistency_proof(read: ReadHashes, old_size: int, size: int) -> list[bytes]
 def _descend(
     read: ReadHashes, index: int, size: int, is_there: Callable[[int, int], bool]
 ) -> tuple[list[bytes], int, int]:
-    """Descends toward leaf `index` and returns the sibling hashes and the final range."""
+    """Walks down the tree toward leaf `index`. Returns the sibling hashes on the way and the leaf
+    range where it stops.
+    """
     start, end = 0, size
     siblings = []
     while not is_there(start, end):

@@ -94,7 +94,8 @@ KINDS_WITHOUT_NONCE: Final = frozenset(
 
 @dataclass(frozen=True, slots=True)
 class Raw:
-    """An undecoded record of an unknown kind, which the ledger sequences and rejects.
+    """An undecoded record of an unknown kind. The ledger gives it a sequence number and then
+    rejects it.
 
     Attributes:
         data: The 128-byte head, followed by 128 bytes per CONT record.
@@ -148,7 +149,7 @@ def decode(data: BytesLike, rules_version: int = rules.NEWEST) -> Record | Raw:
 
 
 def decode_head(data: BytesLike) -> Record | Raw:
-    """Decodes a head record whose CONT records are not available.
+    """Decodes a record from its first 128 bytes, for use when its CONT records are not available.
 
     Fields stored in CONT records get empty values: `terms` of a RESERVE, `usage` of a CAPTURE and
     `exchange` of a TRANSFER are None, and a METER or REPRICE has zero ids and an empty usage. Other

@@ -44,7 +44,7 @@ _Enum = TypeVar("_Enum", bound=IntEnum)
 
 
 class Head(Layout):
-    """The layout of a record kind's 128-byte head, with its reserved byte ranges.
+    """The layout of a record kind's first 128 bytes (its head), including the reserved byte ranges.
 
     Attributes:
         whole: The layout including the common fields: kind, flags and CONT count at the start, and
@@ -127,12 +127,14 @@ class Record:
 
     @property
     def flags(self) -> Flags:
-        """The flags to write in the record's head."""
+        """The value of the record's `flags` field when encoded."""
         is_unique = self.FLAGS is Flags.UNIQUE and getattr(self, "unique", False)
         return Flags.UNIQUE if is_unique else Flags.NONE
 
     def case(self, _signing_key: PublicKey, /) -> str:
-        """Returns the key of the `SIGNERS` entry that applies to this record."""
+        """Returns the name of the `SIGNERS` entry that lists the key scopes allowed to sign this
+        record.
+        """
         return ""
 
     @property
@@ -174,7 +176,9 @@ class Record:
         """Raises `RecordError` if the record is not valid under the given rules version."""
 
     def head(self, nonce: bytes, cont_count: int = 0, cont_hash: bytes = b"") -> bytes:
-        """Encodes the 128-byte head. The CONT hash is zero unless `cont_hash` is given."""
+        """Encodes the record's first 128 bytes. The CONT hash field is zero unless `cont_hash` is
+        given.
+        """
         whole, before = self.LAYOUT.whole, (self.KIND, self.flags, cont_count, *self._values())
         behind = (b"", nonce)[len(_BEHIND) + len(before) - len(whole.fields) :]
         head = whole.pack(*before, *behind)
@@ -190,7 +194,7 @@ class Record:
 
     @classmethod
     def _of(cls, head: BytesLike, flags: int, **content: object) -> Self:
-        """Creates a record from its head, its flags and the fields of its CONT records.
+        """Creates a record from its first 128 bytes, its flags and the fields of its CONT records.
 
         Raises:
             RecordError: A field is invalid or inconsistent with the others.
@@ -207,7 +211,7 @@ class Record:
 
 
 def check_head(record: type[Record], data: BytesLike) -> int:
-    """Validates the head of a kind that has no CONT records and returns its flags.
+    """Validates an encoded record of a kind that has no CONT records, and returns its flags.
 
     Raises:
         RecordError: UNKNOWN_FLAGS, CONT_NOT_ALLOWED or RESERVED_NONZERO, checked in this order.
@@ -229,7 +233,8 @@ def check_head(record: type[Record], data: BytesLike) -> int:
 
 
 def check_kind_and_flags(record: type[Record], data: BytesLike) -> tuple[int, int]:
-    """Validates a head's kind and flags, and returns its flags and CONT count.
+    """Validates an encoded record's kind and flags, and returns its flags and number of CONT
+    records.
 
     Raises:
         RecordError: UNKNOWN_FLAGS.

@@ -122,7 +122,8 @@ class Voucher(Record):
 
 @dataclass(frozen=True, slots=True)
 class ChannelClose(Record):
-    """Closes a channel: immediately for the payee, after the challenge period for the payer.
+    """Closes a channel. If the payee signs, it closes at once. If the payer signs, the payee first
+    gets time to redeem vouchers.
 
     Attributes:
         channel: The channel's id.

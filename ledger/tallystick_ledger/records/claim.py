@@ -1,4 +1,4 @@
-"""The record that pays or waives a claim, the unpaid overrun of a hold.
+"""The record that pays or waives a claim, the debt left when a capture exceeds the payer's funds.
 
 Source: format.md section 6.
 """
@@ -56,5 +56,5 @@ class PayClaim(Record):
             )
 
     def case(self, _signing_key: PublicKey, /) -> str:
-        """Returns the `SIGNERS` key: "PAY" or "WAIVE"."""
+        """Returns the name of the `SIGNERS` entry that applies: "PAY" or "WAIVE"."""
         return self.operation.name

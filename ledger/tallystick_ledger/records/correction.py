@@ -177,7 +177,8 @@ class Reprice(Record):
 
     @classmethod
     def of_head(cls, head: BytesLike) -> Self:
-        """Decodes only the head, leaving the card, model and usage empty.
+        """Decodes the record without its CONT records, leaving the rate card, model and usage
+        empty.
 
         Raises:
             RecordError: A field of the head is invalid.

@@ -15,7 +15,8 @@ from tallystick_ledger.records.kinds import Booking, Kind, Said, Scope, signed_b
 
 @dataclass(frozen=True, slots=True)
 class Delegate(Record):
-    """Places a SPEND key under a parent whose limits also apply. Signed by OWNER or SPEND.
+    """Makes a SPEND key the child of another key, whose limits then also apply to it. Signed by an
+    OWNER or SPEND key.
 
     Attributes:
         key: The delegated key, typically an agent's.
@@ -37,7 +38,8 @@ class Delegate(Record):
 
 @dataclass(frozen=True, slots=True)
 class Kill(Record):
-    """Revokes a SPEND key and all its descendants. Signed by OWNER or a SPEND ancestor.
+    """Revokes a SPEND key and all keys delegated from it. Signed by an OWNER key or a SPEND key
+    above it in the delegation tree.
 
     Attributes:
         key: The key to revoke.

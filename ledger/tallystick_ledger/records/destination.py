@@ -1,4 +1,5 @@
-"""The destination of a cross-ledger payment, and the reasons for returning one.
+"""The destination of a cross-ledger payment, and the reasons why a relayer may return a payment
+undelivered.
 
 A ledger knows nothing about other ledgers. It stores the destination with the hold and requires a
 CAPTURE to name the same one, so the capture's receipt proves whom the payer intended to pay.
@@ -106,7 +107,7 @@ class ReturnReason(IntEnum):
 
     @classmethod
     def text_of(cls, reason: int) -> str:
-        """Returns the description of a reason code, including an unknown one."""
+        """Returns the description of a reason code. Unknown codes are accepted too."""
         return _TEXTS.get(reason, f"Unknown reason code {reason}.")
 
 

@@ -37,7 +37,8 @@ EXCHANGE_DOMAIN: Final = b"tallystick/exchange/v1\0"
 
 @dataclass(frozen=True, slots=True)
 class SignedExchange(Packed):
-    """A maker's signed offer to pay `give` of one unit for every `take` of another.
+    """A signed offer to pay the amount `give` in one unit for each amount `take` received in
+    another unit.
 
     Attributes:
         key: An OWNER or SPEND key of the maker.

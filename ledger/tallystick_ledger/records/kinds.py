@@ -9,7 +9,7 @@ from typing import Final, TypeAlias
 
 
 class Kind(IntEnum):
-    """The kind of a record, stored in bytes 0 to 2. The high byte is its `Group`."""
+    """The kind of a record, stored in bytes 0 and 1. The high byte is its `Group`."""
 
     PRINCIPAL = 0x0101
     KEY = 0x0102
@@ -65,7 +65,9 @@ class Kind(IntEnum):
 
 
 class Flags(IntFlag):
-    """The flags in bytes 2 to 4 of a record. `Record.FLAGS` lists those a kind allows."""
+    """The flags in bytes 2 and 3 of a record. `Record.FLAGS` lists the flags that each record kind
+    allows.
+    """
 
     NONE = 0
     UNIQUE = 1  # kinds with a reference: the reference is an idempotency key
@@ -94,7 +96,7 @@ class Group(IntEnum):
 
 
 class Booking(IntEnum):
-    """How a record changes balances directly, apart from its effects."""
+    """How a record itself changes balances, not counting the effects that the ledger computes."""
 
     NOTHING = 0
     POSTED = 1  # moves its amount
@@ -122,7 +124,7 @@ Signers: TypeAlias = Mapping[str, frozenset[Scope]]
 
 
 def signed_by(*scopes: Scope) -> Signers:
-    """Returns a `SIGNERS` table that allows the given scopes in every case."""
+    """Returns a `SIGNERS` table that lets keys with any of `scopes` sign every record of a kind."""
     return {"": frozenset(scopes)}
 
 
@@ -134,7 +136,9 @@ BY_EITHER_SIDE: Final[Signers] = {
 
 
 def side_of(*, is_mandated: bool) -> str:
-    """Returns the `BY_EITHER_SIDE` key for a payer-signed or mandated record."""
+    """Returns the name of the `BY_EITHER_SIDE` entry for a record signed with or without a
+    mandate.
+    """
     return "under a mandate" if is_mandated else "without a mandate"
 
 
@@ -219,7 +223,7 @@ class NameKind(IntEnum):
 
 
 class ReserveMode(IntEnum):
-    """How a hold is priced: by a flat amount, a rate card or a quote."""
+    """How a hold is priced: as a fixed amount, by a rate card or by a quote."""
 
     FLAT = 0
     CARD = 1

@@ -25,7 +25,8 @@ from tallystick_ledger.records.kinds import (
 
 @dataclass(frozen=True, slots=True)
 class Limit(Record):
-    """Sets or removes a spending limit. Signed by OWNER, or by SPEND to tighten one.
+    """Sets or removes a spending limit. Signed by an OWNER key, or by a SPEND key if it only
+    tightens a limit.
 
     Attributes:
         target: The type of subject that is limited.
@@ -98,7 +99,9 @@ class Limit(Record):
         )
 
     def case(self, _signing_key: PublicKey, /) -> str:
-        """Returns the `SIGNERS` key, which depends on whether the target is a key."""
+        """Returns the name of the `SIGNERS` entry that applies, which depends on whether the limit
+        is on a key.
+        """
         return "of target KEY" if self.target is LimitTarget.KEY else "of other targets"
 
     @staticmethod

@@ -61,7 +61,7 @@ _WITH_DETAILS: Final = frozenset({NodeOperation.INVITE, NodeOperation.CHANGE})
 
 @dataclass(frozen=True, slots=True)
 class NodeKeys(Packed):
-    """A node's TLS identity, ledger key and cosigner key.
+    """A node's TLS identity, its key for signing envelopes and its key for cosigning checkpoints.
 
     Attributes:
         transport_identity: SHA-256 of the DER SubjectPublicKeyInfo of the node's TLS certificate.
@@ -157,7 +157,7 @@ class NodeDetails(Packed):
 
 @dataclass(frozen=True, slots=True)
 class Node(Record):
-    """Invites, updates, promotes or removes a node. Signed by OPERATE, as a proposal.
+    """Proposes to invite, update, promote or remove a node. Signed by an OPERATE key.
 
     Attributes:
         operation: INVITE a node, CHANGE its keys and addresses, PROMOTE it to voter, or REMOVE it.
@@ -272,7 +272,7 @@ class Members(Record):
 
 @dataclass(frozen=True, slots=True)
 class Quorum(Record):
-    """Sets how many operators must approve a proposal. Signed by OPERATE, as a proposal.
+    """Proposes a new number of operators that must approve each proposal. Signed by an OPERATE key.
 
     Attributes:
         quorum: From 1 to 16, and at most the number of operators.
@@ -295,7 +295,7 @@ class Quorum(Record):
 
 @dataclass(frozen=True, slots=True)
 class Authority(Record):
-    """Adds or removes a trusted TLS authority. Signed by OPERATE, as a proposal.
+    """Proposes to add or remove a trusted TLS certificate authority. Signed by an OPERATE key.
 
     Attributes:
         operation: ADD a certificate authority for clients to trust, or END to remove one.

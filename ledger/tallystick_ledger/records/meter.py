@@ -96,7 +96,9 @@ class Meter(Record):
         require_payment(self.amount, self.payer_account, self.payee_account)
 
     def case(self, _signing_key: PublicKey, /) -> str:
-        """Returns the `SIGNERS` key, which depends on whether a mandate is used."""
+        """Returns the name of the `SIGNERS` entry that applies, which depends on whether a mandate
+        is used.
+        """
         return side_of(is_mandated=self.mandate != NO_ID)
 
     @property
@@ -131,7 +133,8 @@ class Meter(Record):
 
     @classmethod
     def of_head(cls, head: BytesLike) -> Self:
-        """Decodes only the head, leaving the card, model, mandate and usage empty.
+        """Decodes the record without its CONT records, leaving the rate card, model, mandate and
+        usage empty.
 
         Raises:
             RecordError: A field of the head is invalid.

@@ -99,7 +99,7 @@ class Reserve(Record):
 
     @property
     def flags(self) -> Flags:
-        """The flags to write in the record's head."""
+        """The value of the record's `flags` field when encoded."""
         unique = Flags.UNIQUE if self.unique else Flags.NONE
         return unique | (Flags.MANDATED if self.is_mandated else Flags.NONE)
 
@@ -109,12 +109,14 @@ class Reserve(Record):
         return self.terms is not None and self.terms.mandate != NO_ID
 
     def case(self, _signing_key: PublicKey, /) -> str:
-        """Returns the `SIGNERS` key, which depends on whether a mandate is used."""
+        """Returns the name of the `SIGNERS` entry that applies, which depends on whether a mandate
+        is used.
+        """
         return side_of(is_mandated=self.is_mandated)
 
     @property
     def mode(self) -> ReserveMode:
-        """How the hold is priced: by a flat amount, a rate card or a quote."""
+        """How the hold is priced: as a fixed amount, by a rate card or by a quote."""
         if self.terms is None:
             return ReserveMode.FLAT
         return ReserveMode.CARD if self.terms.quote == NO_ID else ReserveMode.QUOTE
@@ -187,11 +189,13 @@ class Extend(Record):
 
     @property
     def flags(self) -> Flags:
-        """The flags to write in the record's head."""
+        """The value of the record's `flags` field when encoded."""
         return Flags.MANDATED if self.is_mandated else Flags.NONE
 
     def case(self, _signing_key: PublicKey, /) -> str:
-        """Returns the `SIGNERS` key, which depends on whether a mandate is used."""
+        """Returns the name of the `SIGNERS` entry that applies, which depends on whether a mandate
+        is used.
+        """
         return side_of(is_mandated=self.is_mandated)
 
 
@@ -264,7 +268,7 @@ class Capture(Record):
 
     @property
     def flags(self) -> Flags:
-        """The flags to write in the record's head."""
+        """The value of the record's `flags` field when encoded."""
         return Flags.FINAL if self.final else Flags.NONE
 
     def encode(self, nonce: bytes = b"") -> bytes:
@@ -319,7 +323,7 @@ def needs_crossing(data: BytesLike) -> bool:
 
 
 def refuse_crossing(data: BytesLike) -> NoReturn:
-    """Raises the error that a cross-ledger record gets under older rules versions.
+    """Raises the error for a record that uses cross-ledger fields before rules version 3.
 
     Raises:
         RecordError: UNKNOWN_FLAGS, CONT_NOT_ALLOWED, or otherwise RESERVED_NONZERO.
@@ -338,7 +342,9 @@ def refuse_crossing(data: BytesLike) -> NoReturn:
 
 
 def _read_reserve(data: BytesLike) -> tuple[int, BytesLike, int, bytes]:
-    """Validates a RESERVE's structure and returns its mode, head, flags and payload."""
+    """Validates a RESERVE's structure and returns its pricing mode, first 128 bytes, flags and CONT
+    payload.
+    """
     mode = int.from_bytes(data[Reserve.LAYOUT.slice_of("mode")], "little")
     fewest = TERMS_CONTS if mode in (ReserveMode.CARD, ReserveMode.QUOTE) else 0
     most = fewest + (MAX_QUOTE_CONTS if mode == ReserveMode.QUOTE else 0)
@@ -356,14 +362,16 @@ def _check_destination(destination: object, *, is_flat: bool) -> None:
 
 
 def _without_hash(head: BytesLike) -> bytearray:
-    """Returns a head with its CONT hash zeroed, so that it is not read as a destination."""
+    """Returns a record's first 128 bytes with the CONT hash zeroed, so that the hash is not decoded
+    as a destination.
+    """
     bare = bytearray(head)
     bare[_CONT_HASH] = _NO_CONT_HASH
     return bare
 
 
 def without_conts(head: BytesLike) -> bytes:
-    """Rewrites a head so that it decodes as a record without CONT records."""
+    """Rewrites a record's first 128 bytes so that they decode as a record without CONT records."""
     flat = _without_hash(head)
     flat[4:6] = bytes(2)
     if int.from_bytes(flat[:2], "little") == Kind.RESERVE:

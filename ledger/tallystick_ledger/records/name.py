@@ -55,7 +55,7 @@ class Name(Record):
 
     @property
     def cont_count(self) -> int:
-        """The number of CONT records needed for the text that does not fit in the head."""
+        """The number of CONT records needed for the text beyond its first 64 bytes."""
         return _cont_count(len(self.text.encode()))
 
     @property
@@ -70,7 +70,9 @@ class Name(Record):
 
     @property
     def head_text(self) -> bytes:
-        """The first 64 bytes of the text, which are stored in the head."""
+        """The first 64 bytes of the text, which are stored in the NAME record itself instead of in
+        CONT records.
+        """
         return self.text.encode()[: limits.NAME_HEAD_TEXT_BYTES]
 
     def encode(self, nonce: bytes = b"") -> bytes:

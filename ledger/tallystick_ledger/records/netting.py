@@ -20,7 +20,7 @@ def _require_window(window: int) -> None:
 
 @dataclass(frozen=True, slots=True)
 class Join(Record):
-    """Enrolls an account in netting, or changes its terms. Signed by its owner.
+    """Enrolls an account in netting, or changes its netting terms. Signed by the account's owner.
 
     Attributes:
         account: The member's account in the deferred unit.

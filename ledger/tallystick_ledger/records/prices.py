@@ -94,7 +94,7 @@ class Card(Record):
 
     @property
     def meter_count(self) -> int:
-        """The number of length meters, at most 16."""
+        """The number of meters that are summed to get a request's context length, at most 16."""
         return len(self.length_meters)
 
     def encode(self, nonce: bytes = b"") -> bytes:
@@ -125,7 +125,8 @@ class Card(Record):
 
 @dataclass(frozen=True, slots=True)
 class Price(Record):
-    """Adds one price line to a draft rate card. Signed by its owner's OWNER or PRICE.
+    """Adds one price line to a draft rate card. Signed by an OWNER or PRICE key of the card's
+    owner.
 
     Attributes:
         card: The draft's id.
@@ -187,18 +188,20 @@ class Price(Record):
 
     @property
     def record_count(self) -> int:
-        """The number of 128-byte records in the encoding: the head and one CONT record."""
+        """The number of 128-byte records in the encoding: the PRICE record and one CONT record."""
         return 2
 
     @property
     def flags(self) -> Flags:
-        """The flags to write in the record's head."""
+        """The value of the record's `flags` field when encoded."""
         free = Flags.FREE if self.free else Flags.NONE
         return free | Flags.SAME_AS if self.same_as != NO_ID else free
 
     @property
     def leaf_hash(self) -> bytes:
-        """The line's leaf hash in the card's `lines_root` tree. It excludes the nonces."""
+        """The price line's leaf hash in the rate card's Merkle tree (`lines_root`). The hash
+        excludes the nonces.
+        """
         return leaf_hash(self.head(b"", 1)[:_PRICE_FIXED_BYTES] + self._content())
 
     def encode(self, nonce: bytes = b"") -> bytes:
@@ -239,7 +242,7 @@ class Price(Record):
 
 @dataclass(frozen=True, slots=True)
 class CardPublish(Record):
-    """Publishes a complete draft, which is then immutable. Signed by OWNER or PRICE.
+    """Publishes a complete draft rate card, making it immutable. Signed by an OWNER or PRICE key.
 
     Attributes:
         card: The draft's id.

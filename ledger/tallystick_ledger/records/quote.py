@@ -199,7 +199,8 @@ MAX_QUOTE_CONTS: Final = -(-_size_of(limits.MAX_QUOTE_LINES) // limits.CONT_PAYL
 
 
 def decode_named(content: bytes, quote_id: bytes) -> SignedQuote | None:
-    """Decodes an attached quote and checks its id, or returns None if there is none.
+    """Decodes the quote attached to a record and checks its id. Returns None if no quote is
+    attached.
 
     Raises:
         RecordError: The quote is invalid, or BAD_FIELD if its id is not `quote_id`.

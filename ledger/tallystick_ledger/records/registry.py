@@ -79,7 +79,9 @@ class Principal(Record):
         )
 
     def case(self, _signing_key: PublicKey, /) -> str:
-        """Returns the `SIGNERS` key, which depends on whether an operator is registered."""
+        """Returns the name of the `SIGNERS` entry that applies, which depends on whether the new
+        principal is an operator.
+        """
         return "of type operator" if self.principal_type is PrincipalType.OPERATOR else ""
 
     def check_rules(self, version: int) -> None:
@@ -152,7 +154,9 @@ class Key(Record):
             )
 
     def case(self, signing_key: PublicKey, /) -> str:
-        """Returns the `SIGNERS` key for this operation, scope and signing key."""
+        """Returns the name of the `SIGNERS` entry that applies to this operation, scope and signing
+        key.
+        """
         if self.operation is KeyOperation.ADD:
             of_operators = self.scope in OPERATORS_SCOPES
             return "ADD by an order" if of_operators else "ADD of other scopes"

@@ -47,7 +47,7 @@ _GRANT_CONTS: Final = 1
 
 @dataclass(frozen=True, slots=True)
 class Grant(Record):
-    """Sets money aside to subsidize a principal's charges. Signed by the sponsor's OWNER.
+    """Sets money aside to subsidize a principal's charges. Signed by the sponsor's OWNER key.
 
     Attributes:
         pool_account: The sponsor's account that funds the grant and receives the remainder.
@@ -111,7 +111,7 @@ class Grant(Record):
 
     @property
     def record_count(self) -> int:
-        """The number of 128-byte records in the encoding: the head and one CONT record."""
+        """The number of 128-byte records in the encoding: the GRANT record and one CONT record."""
         return 1 + _GRANT_CONTS
 
     def encode(self, nonce: bytes = b"") -> bytes:
@@ -144,7 +144,8 @@ class ClawBack(Record):
 
 @dataclass(frozen=True, slots=True)
 class Relation(Record):
-    """Declares that two principals are related, or no longer are. Signed by a registrar.
+    """Declares that two principals are related parties, or no longer are. It affects grants that
+    name the signer as registrar.
 
     Attributes:
         operation: STATE declares the relation, and END withdraws it.

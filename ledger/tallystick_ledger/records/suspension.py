@@ -14,7 +14,9 @@ _REFERENCE_BYTES: Final = 56
 
 
 def _encode(reference: str) -> bytes:
-    """Validates a case reference and encodes it as zero-padded ASCII."""
+    """Validates the reference of the legal order behind a suspension, and encodes it as zero-padded
+    ASCII.
+    """
     if not isinstance(reference, str):
         raise FieldError(f"reference must be str, not {type(reference).__name__}")
     raw = reference.encode("utf-8", "surrogatepass")
@@ -29,7 +31,7 @@ def _encode(reference: str) -> bytes:
 
 @dataclass(frozen=True, slots=True)
 class Suspend(Record):
-    """Suspends or resumes an account, citing a publicly verifiable reference.
+    """Suspends or resumes an account, giving the reference of the legal order.
 
     Attributes:
         operation: SUSPEND or RESUME.

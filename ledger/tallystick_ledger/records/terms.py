@@ -67,7 +67,8 @@ def _names_at(start: int) -> Field:
 
 @dataclass(frozen=True, slots=True)
 class CardTerms(Packed):
-    """The terms of a priced hold: its rate card or quote, model and overrun policy.
+    """The pricing terms of a hold: its rate card or quote, its model, and how to handle captures
+    above its maximum.
 
     Attributes:
         card: The published rate card that prices the hold; zero if a quote does.
@@ -135,7 +136,9 @@ class CardTerms(Packed):
 
     @classmethod
     def decode(cls, content: bytes, *, is_quote: bool = False, is_mandated: bool = False) -> Self:
-        """Decodes terms from a RESERVE's CONT payload, given the head's mode and flags."""
+        """Decodes the terms from a RESERVE's CONT payload, given the RESERVE's pricing mode and
+        flags.
+        """
         size, unused = cls.LAYOUT.size, cls.LAYOUT.slice_of("card" if is_quote else "quote")
         used = size if is_mandated else cls.LAYOUT.slice_of("mandate").start
         reserved = (*cls.LAYOUT.gaps, (used, len(content)), (unused.start, unused.stop))

@@ -90,7 +90,7 @@ class Unit(Record):
 
     @property
     def flags(self) -> Flags:
-        """The flags to write in the record's head."""
+        """The value of the record's `flags` field when encoded."""
         return Flags.NONE if self.settlement_unit is None else Flags.DEFERRED
 
     @classmethod

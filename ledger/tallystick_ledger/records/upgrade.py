@@ -45,7 +45,9 @@ class Approval(Packed):
     def sign_loss(
         cls, operator: SigningKey, ledger_id: LedgerId, version: int, raft_ids: Iterable[int]
     ) -> Self:
-        """Signs an operator's statement that an upgrade may proceed without lost nodes."""
+        """Signs an operator's statement that the given nodes are lost and that an upgrade may
+        proceed without them.
+        """
         return cls(operator.public_key, operator.sign(lost_bytes(ledger_id, version, raft_ids)))
 
 
@@ -91,7 +93,9 @@ class Upgrade(Record):
 
     @property
     def record_count(self) -> int:
-        """The number of 128-byte records in the encoding: the head and one per approval."""
+        """The number of 128-byte records in the encoding: the UPGRADE record and one CONT record
+        per approval.
+        """
         return 1 + len(self.approvals)
 
     def encode(self, nonce: bytes = b"") -> bytes:
@@ -128,6 +132,8 @@ def approval_bytes(ledger_id: LedgerId, version: int) -> bytes:
 
 
 def lost_bytes(ledger_id: LedgerId, version: int, raft_ids: Iterable[int]) -> bytes:
-    """Returns the message that an operator signs to declare nodes lost for an upgrade."""
+    """Returns the message that an operator signs to let an upgrade proceed without the given lost
+    nodes.
+    """
     nodes = b"".join(raft_id.to_bytes(2, "little") for raft_id in sorted(set(raft_ids)))
     return LOST_DOMAIN + ledger_id + version.to_bytes(2, "little") + nodes

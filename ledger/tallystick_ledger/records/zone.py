@@ -131,7 +131,9 @@ def decode_zone_name(data: bytes) -> str:
 
 
 def encode_transitions(table: ZoneTable) -> bytes:
-    """Encodes each transition in 12 bytes, adding one day to make its offset unsigned."""
+    """Encodes each UTC offset change in 12 bytes. One day is added to the offset so that it can be
+    stored unsigned.
+    """
     return b"".join(
         TRANSITION.pack(instant, offset + limits.MAX_OFFSET_S)
         for instant, offset in table.transitions

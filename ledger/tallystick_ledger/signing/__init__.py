@@ -1,1 +1,1 @@
-"""Ed25519 keys, and signed read tokens, peer handshakes and vouchers."""
+"""Ed25519 keys, and the authentication of read tokens, peer handshakes and vouchers."""

@@ -36,7 +36,8 @@ PROOF_BYTES: Final = _SAID.size + hashlib.new(_HASH).digest_size
 
 
 def shared_secret(own: SigningKey, other: PublicKey, ledger_id: LedgerId) -> bytes:
-    """Derives the 32-byte secret that two key owners share on a ledger, using X25519.
+    """Uses X25519 to derive the 32-byte secret that the owners of two keys share for a given
+    ledger.
 
     `other` must have prime order, as all keys registered in a ledger do.
     """

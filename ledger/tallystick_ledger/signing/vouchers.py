@@ -71,5 +71,7 @@ def is_valid_voucher(
 
 
 def commitment_to(usage: bytes) -> bytes:
-    """Returns the 24-byte commitment to a description of usage."""
+    """Returns the 24-byte hash of a usage description, which a voucher carries as its
+    commitment.
+    """
     return hashlib.sha256(usage).digest()[: limits.COMMITMENT_BYTES]

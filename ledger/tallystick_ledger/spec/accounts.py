@@ -68,7 +68,8 @@ def check_not_suspended_self_payment(state: State, payer: AccountRow, payee: Acc
 
 
 def check_between(state: State, debit: AccountRow, credit: AccountRow) -> None:
-    """Checks that two accounts share a unit and, if it is deferred, are both members.
+    """Checks that two accounts have the same unit. In a deferred unit, both must also have joined
+    netting.
 
     Raises:
         Refused: UNIT_MISMATCH; in a deferred unit NOT_A_MEMBER.
@@ -101,7 +102,7 @@ def check_credit_room(account: AccountRow, amount: Amount) -> None:
 
 
 def check_account_cap(state: State, owner: PrincipalId) -> None:
-    """Checks that a principal is below its account quota, including issuance accounts.
+    """Checks that a principal is below its account quota. Issuance accounts count toward the quota.
 
     Raises:
         Refused: CAP_EXCEEDED.
@@ -132,7 +133,8 @@ def check_open_hold_quota(state: State, payer: PrincipalId, *, is_mandated: bool
 
 
 def check_can_pin(payer: AccountRow, payee: AccountRow, own: Amount, total: Amount) -> None:
-    """Checks that the payer can reserve `own` and the payee can have `total` pending.
+    """Checks that the payer has `own` available, and that adding `total` to the payee's pending
+    credits will not overflow.
 
     `own` is the payer's part, and `total` includes the parts that grants pay.
 
@@ -161,7 +163,9 @@ def free(state: State, payer_account: AccountId, payee_account: AccountId, amoun
 
 
 def move(state: State, debit: AccountId, credit: AccountId, amount: Amount) -> None:
-    """Posts `amount` between two accounts, and records the debt in a deferred unit."""
+    """Posts `amount` between two accounts. If their unit is deferred, also records the debt for
+    netting.
+    """
     payer = state.accounts[debit]
     state.put_account(replace(payer, debits_posted=amounts.add(payer.debits_posted, amount)))
     payee = state.accounts[credit]

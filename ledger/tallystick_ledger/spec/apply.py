@@ -27,7 +27,7 @@ from tallystick_ledger.spec.state import State
 
 
 class BlockError(LedgerError, ValueError):
-    """A block is malformed or does not follow the current state, which is unchanged."""
+    """A block is malformed or is not a valid next block. The state was left unchanged."""
 
 
 @dataclass(frozen=True, slots=True)

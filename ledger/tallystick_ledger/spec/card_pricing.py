@@ -104,10 +104,10 @@ def check_amount(
 
 
 def billed(hold: HoldRow, terms: TermsRow, amount: int) -> Amount:
-    """Returns the amount to charge, limited to the hold's maximum under overrun CAP."""
+    """Returns the amount to charge, at most the hold's maximum if its overrun policy is CAP."""
     return Amount(min(amount, hold.maximum) if terms.overrun is Overrun.CAP else amount)
 
 
 def card_of(terms: TermsRow | None) -> CardId:
-    """Returns the id of the rate card or quote in a hold's terms, or zero if it is flat."""
+    """Returns the id of the rate card or quote that prices a hold, or zero if there is none."""
     return CardId(NO_ID) if terms is None else terms.card

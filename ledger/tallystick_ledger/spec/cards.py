@@ -157,7 +157,7 @@ def _check_name(state: State, name: NameId, kind: NameKind) -> None:
 
 
 def _overlap(line: PriceLineRow, other: PriceLineRow) -> bool:
-    """Returns whether two lines have the same threshold and overlapping windows."""
+    """Returns whether two price lines have the same threshold and overlapping windows."""
     return line.above == other.above and line.window.overlaps(other.window)
 
 

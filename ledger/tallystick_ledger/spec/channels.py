@@ -173,7 +173,8 @@ def voucher(state: State, place: Place, record: Voucher) -> list[Effect]:
 
 
 def channel_close(state: State, place: Place, record: ChannelClose) -> list[Effect]:
-    """Executes CHANNEL_CLOSE, which closes a channel or starts its challenge period.
+    """Executes CHANNEL_CLOSE, which closes a channel or starts its challenge period, the payee's
+    last chance to redeem a voucher.
 
     The payee closes immediately, and the payer starts the challenge period. An owner of both
     accounts counts as the payee.
@@ -237,7 +238,7 @@ def _payee(state: State, row: ChannelRow) -> PrincipalId:
 
 
 def _is_over(row: ChannelRow, timestamp_ns: TimestampNs) -> bool:
-    """Returns whether a channel is closed or its challenge period has ended."""
+    """Returns whether a channel is closed, or the time to redeem its last voucher has ended."""
     if row.status is ChannelStatus.CLOSING:
         return row.closes_at_ns <= timestamp_ns
     return row.status is ChannelStatus.CLOSED

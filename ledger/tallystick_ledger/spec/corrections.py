@@ -260,7 +260,7 @@ def _check_can_refund(payer: AccountRow, payee: AccountRow) -> None:
 
 
 def _corrected_so_far(state: State, cited: Citation) -> CorrectionRow:
-    """Returns a payment's correction row, or a new one if it was never corrected."""
+    """Returns the row that tracks a payment's refunds, or a new row if it has none yet."""
     row = CorrectionRow(
         cited=cited.sequence_number,
         cited_at_ns=cited.timestamp_ns,
@@ -291,7 +291,9 @@ def _parts(state: State, cited: Citation, row: CorrectionRow, amount: Amount) ->
 
 
 def _source(state: State, grant_id: GrantId) -> AccountId:
-    """Returns the account for a grant's refund: its own, or the pool's once it has ended."""
+    """Returns the account that receives a grant's part of a refund: the grant's own, or the
+    sponsor's if the grant has ended.
+    """
     grant = state.grants[grant_id]
     return grant_account(grant_id) if grant.is_open else grant.pool_account
 

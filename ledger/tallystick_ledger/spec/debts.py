@@ -60,14 +60,14 @@ def charged(hold: HoldRow, terms: TermsRow | None) -> Amount:
 
 
 def limit(hold: HoldRow, terms: TermsRow | None) -> int:
-    """Returns the most that can be charged on a hold: its maximum plus its debt limit."""
+    """Returns the most that can be charged on a hold: its maximum plus any allowed overrun."""
     return hold.maximum + (0 if terms is None else terms.debt_limit)
 
 
 def allows_late_capture(
     state: State, hold: HoldRow, terms: TermsRow | None, *, final: bool
 ) -> bool:
-    """Returns whether an expired hold's overrun policy allows a late final capture."""
+    """Returns whether a hold's overrun policy allows a final capture after the hold expired."""
     caps_come_late = state.rules_at(hold.expires_at_ns).caps_come_late
     signed = (Overrun.DEBT, Overrun.CAP) if caps_come_late else (Overrun.DEBT,)
     may_charge = terms is not None and terms.overrun in signed
@@ -75,7 +75,7 @@ def allows_late_capture(
 
 
 def check_grace(state: State, hold: HoldRow, timestamp_ns: TimestampNs) -> None:
-    """Rejects a late capture once the hold's grace period has ended.
+    """Rejects a capture on an expired hold if the grace period after its expiry has ended.
 
     The hold's rate card is retained for the whole grace period.
 
@@ -86,7 +86,7 @@ def check_grace(state: State, hold: HoldRow, timestamp_ns: TimestampNs) -> None:
 
 
 def end_of_grace(state: State, hold: HoldRow) -> int:
-    """Returns the time until which an expired hold accepts a late capture."""
+    """Returns the time until which an expired hold can still be captured."""
     remembered_ns = state.genesis.hold_retention_ns
     if state.rules_at(hold.expires_at_ns).caps_come_late:
         return hold.expires_at_ns + remembered_ns
@@ -99,7 +99,7 @@ def release_uncharged_usage(state: State, hold: HoldRow) -> None:
 
 
 def uncharged(state: State, hold: HoldRow) -> Amount:
-    """Returns how much more could be charged on a hold, including its debt limit."""
+    """Returns how much more could be charged on a hold, including any allowed overrun."""
     terms = state.terms.get(hold.hold)
     return Amount(limit(hold, terms) - charged(hold, terms))
 

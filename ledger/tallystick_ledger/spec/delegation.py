@@ -92,7 +92,7 @@ def is_spend(state: State, place: Place) -> bool:
 
 
 def check_ancestor_or_owner(state: State, place: Place, key: PublicKey) -> None:
-    """Rejects a SPEND signer unless it is `key` itself or one of its ancestors.
+    """Rejects a record signed by a SPEND key other than `key` or its delegation ancestors.
 
     Raises:
         Refused: SCOPE_DENIED.

@@ -23,7 +23,7 @@ _OK = Result()
 
 @dataclass(slots=True)
 class Sweeper:
-    """Processes expirations between records, within a budget for each block."""
+    """Processes expirations between records, up to a fixed number per block."""
 
     left: int = MAX_SWEPT
 
@@ -47,7 +47,7 @@ class Sweeper:
 
 @dataclass(frozen=True, slots=True)
 class EnvelopePlace:
-    """An envelope's position and time in the log, with its block's citations."""
+    """An envelope's position and time in the log, and the earlier payments its block cites."""
 
     first_sequence: SequenceNumber
     first_timestamp_ns: TimestampNs
@@ -131,7 +131,7 @@ def _run_one_by_one(
     place: EnvelopePlace,
     sweeper: Sweeper,
 ) -> tuple[list[Result], list[Effect]]:
-    """Executes an envelope's records independently, sweeping between them."""
+    """Executes an envelope's records independently, processing expirations between them."""
     results = [_OK] * envelope.header.record_count
     effects: list[Effect] = []
     for head in envelope.heads():

@@ -41,7 +41,7 @@ from tallystick_ledger.state_rows import (
 
 
 def exchange(state: State, place: Place, record: Transfer, taken: Exchange) -> list[Effect]:
-    """Executes an exchange, in which the taker and the maker pay each other atomically.
+    """Executes an exchange, in which the quote's maker and its taker pay each other atomically.
 
     Returns:
         An EXCHANGE effect for the maker's payment.
@@ -109,7 +109,7 @@ def check_covers(row: ExchangeRow, output: Amount) -> None:
 
 
 def check_cap(state: State, row: ExchangeRow) -> None:
-    """Checks that the maker is below its quota of exchange quotes if this one is new.
+    """Checks that a new exchange quote does not put its maker over the quota of quotes.
 
     Raises:
         Refused: CAP_EXCEEDED.
@@ -150,7 +150,7 @@ def _row_of(state: State, place: Place, quote: SignedExchange) -> ExchangeRow:
 def _check_units(
     taker: tuple[AccountRow, AccountRow], maker: tuple[AccountRow, AccountRow]
 ) -> None:
-    """Checks that the two legs use different units and that neither unit is deferred.
+    """Checks that an exchange's two payments use different units, neither of them deferred.
 
     Raises:
         Refused: UNIT_MISMATCH; UNIT_DEFERRED.

@@ -75,7 +75,7 @@ def list_(state: State, place: Place, record: List) -> list[Effect]:
 
 
 def grant(state: State, place: Place, record: Grant) -> list[Effect]:
-    """Executes GRANT, which moves money from the sponsor's pool into a new grant.
+    """Executes GRANT, which moves money from the sponsor's account into a new grant.
 
     Returns:
         A GRANT effect for the amount.
@@ -144,7 +144,7 @@ def grant(state: State, place: Place, record: Grant) -> list[Effect]:
 
 
 def _check_room(state: State, sponsor: PrincipalId, grantee: PrincipalId) -> None:
-    """Checks the quotas of grants per grantee and per sponsor and grantee."""
+    """Checks two quotas: the grantee's total grants, and its grants from this sponsor."""
     grants = state.grants.members(grantee)
     require(len(grants) < limits.MAX_LIVE_GRANTS, Code.CAP_EXCEEDED)
     if state.rules.sponsors_share:
@@ -229,7 +229,7 @@ def _end(
     timestamp_ns: TimestampNs,
     index: int,
 ) -> Effect:
-    """Ends a grant and returns its available balance to the sponsor's pool."""
+    """Ends a grant and returns its available balance to the sponsor's account."""
     state.put_grant(replace(row, status=status, ended_at_ns=timestamp_ns))
     available = Amount(state.accounts[grant_account(row.grant)].available)
     effect = give_back(state, row, available, cause, index)

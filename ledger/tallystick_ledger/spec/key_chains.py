@@ -1,4 +1,4 @@
-"""Key validity, rotation chains and delegation ancestry.
+"""Key validity, rotation chains (a key and its replacements) and delegation ancestry.
 
 A rotation chain (`line` in the code) is a key together with its successors. Limits and delegation
 apply to whole chains, so neither rotation nor overlapping keys create a second budget. Revoking a
@@ -35,19 +35,21 @@ def revoke(
 
 
 def line_of(state: State, key: PublicKey) -> PublicKey:
-    """Returns the first key of the rotation chain to which `key` belongs."""
+    """Returns the original key from which `key` descends by rotation, which may be itself."""
     row = state.lines.get(key)
     return key if row is None else row.line
 
 
 def parent_of(state: State, line: PublicKey) -> PublicKey | None:
-    """Returns the delegation parent of a rotation chain, or None."""
+    """Returns the delegation parent that a key and its replacements share, or None."""
     row = state.lines.get(line)
     return None if row is None or row.parent == NO_KEY else row.parent
 
 
 def chain_of(state: State, key: PublicKey) -> list[PublicKey]:
-    """Returns the rotation chain of `key` and those of its ancestors, nearest first."""
+    """Returns the rotation chains of `key` and of its delegation ancestors, nearest first. A
+    rotation chain is a key and its replacements.
+    """
     chain = [line_of(state, key)]
     while (parent := parent_of(state, chain[-1])) is not None:
         chain.append(parent)
@@ -92,7 +94,7 @@ def join(state: State, key: PublicKey, predecessor: PublicKey) -> None:
 
 
 def set_parent(state: State, line: PublicKey, parent: PublicKey | None) -> None:
-    """Sets or removes the delegation parent of a rotation chain."""
+    """Sets or removes the delegation parent that a key and its replacements share."""
     if parent is not None:
         state.lines.put(line, LineRow(line, line, parent))
     elif line in state.lines:

@@ -95,7 +95,7 @@ def _oldest(state: State, principal: PrincipalId, spare: list[KeyRow]) -> KeyRow
 
 
 def _ended_ns(state: State, key: KeyRow) -> int:
-    """Returns the time from which an inactive key's retention period is counted.
+    """Returns the time from which an inactive key's wait for eviction is counted.
 
     Rules version 2 did not record revocation times, so the upgrade time is used for those keys.
     """

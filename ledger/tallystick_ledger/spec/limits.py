@@ -85,7 +85,8 @@ def zone(state: State, place: Place, record: Zone) -> list[Effect]:
 
 
 def _subject(state: State, place: Place, record: Limit) -> bytes:
-    """Checks that the signer may limit the record's subject and returns its stored form.
+    """Checks that the signer may set a spending limit on the record's subject, and returns the id
+    under which that subject is stored.
 
     A key is stored as the first key of its rotation chain.
 

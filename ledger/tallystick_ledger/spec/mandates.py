@@ -111,7 +111,7 @@ def check_permits(place: Place, row: MandateRow, prices: CardId) -> None:
 
 
 def check_lifetime(place: Place, row: MandateRow, expires_at_ns: int) -> None:
-    """Checks that a hold under a mandate expires within an hour and before the mandate.
+    """Checks that a hold expires within an hour, and before its mandate expires.
 
     Raises:
         Refused: EXPIRY_INVALID.

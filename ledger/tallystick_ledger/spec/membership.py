@@ -156,7 +156,8 @@ def node_remove(state: State, record: Node) -> NodeRow:
 
 
 def _check_new(state: State, record: Node) -> NodeDetails:
-    """Checks that no other node or principal uses the record's keys; returns its details.
+    """Checks that a NODE record's keys are not used by another node or principal, and returns the
+    node's details.
 
     Raises:
         Refused: NODE_EXISTS if another node ever had one of the keys; KEY_EXISTS if the ledger key

@@ -97,7 +97,7 @@ def extend(state: State, place: Place, record: Extend) -> list[Effect]:
 
 
 def capture(state: State, place: Place, record: Capture) -> list[Effect]:
-    """Executes CAPTURE, which charges a hold up to a total and closes it if FINAL.
+    """Executes CAPTURE, which charges a hold up to a total. A FINAL capture closes the hold.
 
     Returns:
         CAPTURE effects per funding source, the payer's first, if anything is newly paid; a CLAIM

@@ -96,7 +96,8 @@ def join(state: State, place: Place, record: Join) -> list[Effect]:
 
 
 def window_close(state: State, place: Place, record: WindowClose) -> list[Effect]:
-    """Executes WINDOW_CLOSE, which closes the open window and reserves its net positions.
+    """Executes WINDOW_CLOSE, which closes the open netting window and reserves the net amount that
+    each member owes.
 
     The next window opens immediately.
 
@@ -134,7 +135,7 @@ def window_close(state: State, place: Place, record: WindowClose) -> list[Effect
 
 
 def settle(state: State, place: Place, record: Settle) -> list[Effect]:
-    """Executes SETTLE, which atomically pays all net positions of the closed window.
+    """Executes SETTLE, which atomically pays all net debts of the closed netting window.
 
     Returns:
         For each payment, a NETTING effect in the settlement unit and an opposite NETTED effect in
@@ -181,7 +182,7 @@ def settle(state: State, place: Place, record: Settle) -> list[Effect]:
 
 
 def fail(state: State, place: Place, record: Fail) -> list[Effect]:
-    """Executes FAIL, which moves a defaulting member's debts to the open window.
+    """Executes FAIL, which moves a defaulting member's debts to the open netting window.
 
     Members that would then owe more than their maximum debit are also removed from the window.
 
@@ -225,7 +226,8 @@ def fail(state: State, place: Place, record: Fail) -> list[Effect]:
 def _without(
     state: State, window: WindowRow, before: Sequence[Position], failed: AccountId
 ) -> tuple[list[PairRow], list[Position]]:
-    """Returns the debts that leave a window with a defaulter, and the new positions.
+    """Returns the debts removed from a netting window when a member defaults, and the recalculated
+    net positions.
 
     `before` holds the window's positions including the defaulting account `failed`.
     """
@@ -257,14 +259,14 @@ def _without(
 
 
 def _own_deferred_unit(state: State, place: Place, record: WindowClose | Settle) -> DeferredUnitRow:
-    """Checks the signer's key and returns a deferred unit that the signer issues."""
+    """Checks the signer's key and returns the deferred unit, which the signer must issue."""
     check_key_and_scope(state, place, record)
     check_issuer(state, place, record.unit)
     return found(state.deferred_units.get(record.unit), Code.UNIT_NOT_DEFERRED)
 
 
 def _charge_netting_budget(state: State, unit: DeferredUnitRow, dispute_count: int = 0) -> None:
-    """Charges a netting record's work to the issuer's budget for this block.
+    """Counts a netting record's processing cost against the issuer's quota for this block.
 
     The work counts even if the envelope is rolled back.
 
@@ -302,7 +304,7 @@ def _positions(state: State, unit: UnitId, window: int) -> list[Position]:
 
 
 def _waiting(state: State, unit: DeferredUnitRow) -> list[DisputeRow]:
-    """Returns the disputes that may keep amounts out of netting, by cited record.
+    """Returns the disputes that may keep amounts out of netting, sorted by disputed payment.
 
     These dispute a payment in the open window, or were rolled over into it by the last close.
     """
@@ -316,7 +318,7 @@ def _waits(unit: DeferredUnitRow, row: DisputeRow) -> bool:
 
 
 def is_at_dispute_limit(state: State, account: AccountRow, cited: SequenceNumber) -> bool:
-    """Returns whether an account already has the maximum of disputes that delay netting.
+    """Returns whether an account has reached its limit on disputes that delay netting.
 
     An earlier dispute over `cited` is not counted.
     """
@@ -330,7 +332,8 @@ def is_at_dispute_limit(state: State, account: AccountRow, cited: SequenceNumber
 def _disputed_in_window(
     state: State, place: Place, unit: DeferredUnitRow
 ) -> tuple[list[tuple[AccountId, AccountId, int]], list[DisputeRow]]:
-    """Returns the disputed amounts to roll over and the dispute rows to update.
+    """Returns the disputed amounts to defer to the next netting window, and the dispute rows to
+    update.
 
     Each open dispute holds back its disputed amount, up to the pair's remaining debt.
     """
@@ -353,7 +356,7 @@ def _disputed_in_window(
 def _check_can_pin(
     state: State, positions: Sequence[Position], instead_of: Sequence[Position] = ()
 ) -> None:
-    """Checks that replacing the positions `instead_of` with new ones cannot overflow.
+    """Checks that no account overflows if new net positions replace those in `instead_of`.
 
     Real ledgers come nowhere near this limit.
     """
@@ -367,7 +370,8 @@ def _check_can_pin(
 
 
 def _pin(state: State, positions: Sequence[Position]) -> None:
-    """Makes net positions pending on the members' accounts, raising credit limits to fit.
+    """Records net positions as pending amounts on the members' accounts, raising credit limits
+    where needed.
 
     Holds may already have promised a receivable to others. The credit limit then rises to the
     amount in use, until the next SETTLE.
@@ -408,7 +412,7 @@ def _effects(
 
 
 def _check_can_settle(state: State, position: Position) -> None:
-    """Checks that a member's settlement account can pay or receive its position.
+    """Checks that a member's settlement account can pay or receive the member's net amount.
 
     A frozen account can still receive its position.
 
@@ -474,7 +478,7 @@ def _at_most_u128(total: int) -> Amount:
 
 
 def _forget_old_windows(state: State, unit: DeferredUnitRow) -> None:
-    """Prunes the window that has dropped out of the last `MAX_SETTLED_WINDOWS`."""
+    """Deletes the netting window that is no longer among the last `MAX_SETTLED_WINDOWS`."""
     number = unit.open_window - 1 - limits.MAX_SETTLED_WINDOWS
     if (unit.unit, number) in state.windows:
         state.windows.remove((unit.unit, number))

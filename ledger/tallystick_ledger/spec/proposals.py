@@ -45,7 +45,7 @@ ORDER_DOMAIN: Final = b"tallystick/order/v1\0"
 
 
 def agree(state: State, place: Place) -> None:
-    """Counts the signer's approval of a proposal and returns only if it has a quorum.
+    """Records the signer's approval of a proposal. Raises `Awaited` until a quorum approves.
 
     Call this after all of the record's other checks.
 
@@ -118,7 +118,9 @@ def change_over(state: State, block: Block) -> None:
 
 
 def _agreed_at(state: State, block: Block) -> SequenceNumber | None:
-    """Returns the sequence number of the first UPGRADE with a current quorum, or None."""
+    """Returns the sequence number of the block's first UPGRADE that a quorum of the current
+    operators approves, or None.
+    """
     sequence_number = block.header.first_sequence
     for envelope in block.envelopes:
         try:
@@ -192,7 +194,8 @@ def reference_window(state: State, place: Place, record: ReferenceWindow) -> lis
 
 
 def upgrade(state: State, place: Place, record: Upgrade) -> list[Effect]:
-    """Executes UPGRADE, which succeeds only for the record that triggered the upgrade.
+    """Executes UPGRADE, which succeeds only if this record is the one that switched the ledger to
+    the new rules version.
 
     The upgrade itself happens at the start of the block, in `change_over`.
 

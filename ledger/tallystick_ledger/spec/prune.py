@@ -57,7 +57,9 @@ def _prune_references(state: State, now_ns: TimestampNs) -> None:
 
 
 def _prune_holds(state: State, now_ns: TimestampNs) -> None:
-    """Ends expired grace periods and deletes closed holds past their retention."""
+    """Ends grace periods (for capturing expired holds) that have run out, and deletes closed holds
+    past their retention period.
+    """
     for hold in state.holds_in_grace.due(now_ns):
         if debts.end_of_grace(state, hold) >= now_ns:
             break

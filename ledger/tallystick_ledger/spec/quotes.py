@@ -120,7 +120,7 @@ def check_covers(row: QuoteRow, amount: int) -> None:
 
 
 def check_cap(state: State, row: QuoteRow) -> None:
-    """Checks that the beneficiary is below its quota of quotes if this one is new.
+    """Checks that a new quote does not put its customer over the quota of quotes.
 
     Raises:
         Refused: CAP_EXCEEDED.

@@ -130,7 +130,8 @@ def key_add(state: State, place: Place, record: Key) -> None:
 
 
 def key_revoke(state: State, place: Place, record: Key) -> None:
-    """Revokes a key from the next record on, and since version 2 also its successors.
+    """Revokes a key, effective from the next record. Since rules version 2, also revokes the keys
+    that replaced it by rotation.
 
     Raises:
         Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; PRINCIPAL_MISMATCH, KEY_NOT_FOUND,

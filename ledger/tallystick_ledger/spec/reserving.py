@@ -74,7 +74,7 @@ class Deal:
 
 @dataclass(frozen=True, slots=True)
 class Money:
-    """How a hold is funded, and the spending limits that apply, in their current windows.
+    """A new hold's sources of funds, and the spending limits that it counts against.
 
     `own` is the payer's part, and `shares` are the grants' parts in payment order.
     """
@@ -156,7 +156,8 @@ def check_accounts(state: State, place: Place, record: Reserve, deal: Deal) -> N
 
 
 def check_prices(state: State, place: Place, record: Reserve, terms: CardTerms, deal: Deal) -> None:
-    """Checks that the rate card or quote applies and that the caps cover the hold.
+    """Checks that the rate card or quote is applicable, and that the hold fits within the caps of
+    any quote or mandate.
 
     Raises:
         Refused: NOT_PROVIDER, UNIT_MISMATCH; CARD_NOT_EFFECTIVE, or QUOTE_EXPIRED, EXPIRY_INVALID;
@@ -210,7 +211,9 @@ def find_money(state: State, place: Place, record: Reserve, deal: Deal) -> Money
 def open_hold(
     state: State, place: Place, record: Reserve, deal: Deal, money: Money
 ) -> list[Effect]:
-    """Creates the hold after all checks have passed and returns its PIN effects."""
+    """Creates the hold after all checks have passed, and returns the PIN effects, which record the
+    reserved funds.
+    """
     maximum = Amount(record.maximum)
     remember_reference(state, place, Group.METERING, record.reference, unique=record.unique)
     count(state, money.limits, maximum, debt=deal.debt, pin=deal.hold)

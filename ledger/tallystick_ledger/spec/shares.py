@@ -39,7 +39,7 @@ _NO_ORIGIN: Final = HoldId(NO_ID)
 
 @dataclass(frozen=True, slots=True)
 class Agreed:
-    """The name ids of a charge's model and regions, which decide whether a grant is eligible.
+    """The name ids of a charge's model and regions, used to decide which grants may pay.
 
     `model` is zero for a flat hold. `regions` are the permitted or actual ones, empty if
     unspecified.
@@ -50,7 +50,7 @@ class Agreed:
 
     @classmethod
     def by_terms(cls, terms: CardTerms | None) -> Self:
-        """Returns the model and regions of a hold's terms. A flat hold has neither."""
+        """Returns the model and regions in a hold's pricing terms. An unpriced hold has neither."""
         return cls() if terms is None else cls(terms.model, terms.regions)
 
     @classmethod
@@ -60,7 +60,7 @@ class Agreed:
 
 
 def split(amount: int, parts: Sequence[int], whole: int) -> list[Amount]:
-    """Divides `amount` in proportion to `parts` of `whole`, rounding down in turn.
+    """Returns a share of `amount` for each of `parts`, in the ratio part / `whole`, rounded down.
 
     Each part takes its proportion of the amount still left, and the payer gets the remainder.
     `amount` must be at most `whole`. The parts must be positive and sum to at most `whole`.
@@ -113,13 +113,13 @@ def choose(
 
 
 def _is_kept(state: State, grant: GrantRow) -> bool:
-    """Returns whether a grant is blocked because its pool account is suspended."""
+    """Returns whether a grant is blocked because the account that funded it is suspended."""
     is_suspended = bool(state.accounts[grant.pool_account].flags & AccountFlags.SUSPENDED)
     return state.rules.suspension_keeps and is_suspended
 
 
 def sources(state: State, hold: HoldRow) -> list[AccountRow]:
-    """Returns the payer's account and the pool accounts of the grants that fund a hold."""
+    """Returns the accounts behind a hold: the payer's, and those of its grants' sponsors."""
     row = state.shares.get(hold.hold) if hold.is_open else None
     grants = [] if row is None else [state.grants[share.grant] for share in row.shares]
     accounts = (hold.payer_account, *(grant.pool_account for grant in grants))
@@ -127,7 +127,7 @@ def sources(state: State, hold: HoldRow) -> list[AccountRow]:
 
 
 def _divide(maximum: Amount, offers: Sequence[Share]) -> tuple[Share, ...]:
-    """Allocates `maximum` to the grants' offers in order until it is covered."""
+    """Splits `maximum` among grants in order, each taking up to the amount that it offers."""
     shares = []
     left: int = maximum
     for offer in offers:
@@ -158,7 +158,7 @@ def _are_related(state: State, grant: GrantRow, provider: PrincipalId) -> bool:
 
 
 def pin_hold(state: State, index: int, hold: HoldRow, parts: tuple[Share, ...]) -> list[Effect]:
-    """Reserves each grant's share of a new hold and returns the PIN effects.
+    """Reserves each grant's share of a new hold and returns the PIN effects that record it.
 
     The payer's part is already reserved. Its effect comes first, even if it is 0. Without grants
     there are no effects.
@@ -204,7 +204,7 @@ def pay_hold(
 def paying_beyond(
     index: int, hold: HoldRow, effects: list[Effect], available: Amount
 ) -> list[Effect]:
-    """Adds the amount paid above the hold to the payer's CAPTURE effect."""
+    """Adds the amount paid above the hold's maximum to the payer's CAPTURE effect."""
     own, *granted = effects or [_effect(hold, Cause.CAPTURE, index, Amount(0))]
     return [replace(own, amount=amounts.add(own.amount, available), beyond=available), *granted]
 
@@ -237,7 +237,7 @@ def free_hold(
 
 
 def give_back(state: State, grant: GrantRow, amount: Amount, cause: Cause, index: int) -> Effect:
-    """Moves money from a grant to its sponsor's pool, as far as the pool can hold it."""
+    """Moves money from a grant back to its sponsor's account, as much as fits without overflow."""
     pool = state.accounts[grant.pool_account]
     room = MAX_AMOUNT - pool.credits_posted - pool.credit_limit
     returned = Amount(min(amount, room))

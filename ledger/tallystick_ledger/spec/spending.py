@@ -62,7 +62,8 @@ def check_limits(
 
 
 def check_returns(state: State, place: Place, payee: AccountRow, amount: Amount) -> list[LimitRow]:
-    """Checks a refund signed by a METER key against that key's limits, and returns them.
+    """Checks a refund signed by a METER key against the key's spending limits, and returns those
+    limits.
 
     Rules version 1 has no such limits. See `check_limits` for the result and errors.
     """
@@ -75,7 +76,7 @@ def check_returns(state: State, place: Place, payee: AccountRow, amount: Amount)
 def check_account_limits(
     state: State, place: Place, payer: AccountRow, amount: Amount
 ) -> list[LimitRow]:
-    """Checks a payment against only the account's own limits, and returns them.
+    """Checks a payment against only the account's spending limits, and returns those limits.
 
     All other limits have already counted the amount. See `check_limits`.
     """
@@ -92,7 +93,7 @@ def count(
     debt: Amount = _NO_DEBT,
     pin: bytes | None = None,
 ) -> None:
-    """Adds an amount and any debt limit to the limits that `check_limits` returned."""
+    """Counts an amount, plus any allowed overrun, against the limits from `check_limits`."""
     for row in counting:
         counted = Amount(_counted(row, amount, debt))
         state.limits.put(row.limit_key, replace(row, used=amounts.add(row.used, counted)))
@@ -111,7 +112,9 @@ def give_back(state: State, pin: bytes, rest: Amount) -> None:
 
 
 def reduce_held_usage(state: State, pin: bytes, rest: Amount) -> None:
-    """Lowers a hold's or channel's usage of HELD limits to the amount still reserved."""
+    """Lowers what a hold or channel counts against HELD limits (caps on funds currently on hold) to
+    the amount that it still reserves.
+    """
     for mark in state.marks.members(pin):
         if mark.window is LimitWindow.HELD and mark.amount > rest:
             _uncount(state, mark, amounts.subtract(mark.amount, rest))
@@ -148,7 +151,8 @@ def end_of_window(
 def _limits_of(
     state: State, place: Place, payer: AccountRow, payee: AccountId | None
 ) -> Iterator[tuple[LimitRow, int]]:
-    """Yields each limit that applies to a payment, with its delegation distance.
+    """Yields each spending limit that applies to a payment, with the number of delegation levels by
+    which it is above the signing key.
 
     The order is: the key, its ancestors, the account, the principal, the payee.
     """
@@ -168,7 +172,9 @@ def _limits_of(
 
 
 def _limits_of_keys(state: State, place: Place, unit: UnitId) -> Iterator[tuple[LimitRow, int]]:
-    """Yields the limits of the signing key and its ancestors, with their distance."""
+    """Yields the spending limits of the signing key and its delegation ancestors, each with its
+    number of levels above the signing key.
+    """
     for above, line in enumerate(chain_of(state, place.signing_key)):
         for row in _windows_of(state, LimitTarget.KEY, line, unit):
             yield row, above
@@ -198,7 +204,9 @@ def _fitting(state: State, place: Place, row: LimitRow, above: int, counted: int
 
 
 def _counted(row: LimitRow, amount: Amount, debt: Amount) -> int:
-    """Returns the amount that a limit counts. HELD limits ignore the debt limit."""
+    """Returns the amount to count against a spending limit. It includes the allowed overrun, except
+    for HELD limits, which cap only funds on hold.
+    """
     return amount if row.window is LimitWindow.HELD else amount + debt
 
 
@@ -222,7 +230,9 @@ def _mark(state: State, pin: bytes, row: LimitRow, amount: Amount) -> None:
 
 
 def _uncount(state: State, mark: MarkRow, amount: Amount) -> None:
-    """Subtracts from a limit's usage, unless the limit has reset since the mark."""
+    """Subtracts from a spending limit's usage, unless the limit has reset since the amount was
+    counted.
+    """
     row = state.limits.get(mark.limit)
     if row is not None and row.since_ns == mark.since_ns:
         state.limits.put(mark.limit, replace(row, used=amounts.subtract(row.used, amount)))

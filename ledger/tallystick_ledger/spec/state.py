@@ -321,7 +321,7 @@ class State:
         return Rules.of(THIRD - 1) if is_older else self.rules
 
     def remembering(self) -> ReferenceWindowRow:
-        """Returns the current retention period and quota of idempotency keys."""
+        """Returns the current retention period and quota for idempotency keys."""
         window_ns, cap = self.genesis.reference_window_ns, self.genesis.caps.references
         row = self.reference_window.get(None)
         return row or ReferenceWindowRow(window_ns, window_ns, TimestampNs(0), cap)
@@ -379,7 +379,9 @@ class State:
     def add_to_pair(
         self, unit: UnitId, window: int, debtor: AccountId, creditor: AccountId, amount: int
     ) -> None:
-        """Adds a positive or negative amount to the debt between two members in a window."""
+        """Adds a positive or negative amount to one member's debt to another in a netting
+        window.
+        """
         key = (unit, window, debtor, creditor)
         before = self.pairs.get(key)
         total = amount + (0 if before is None else before.amount)

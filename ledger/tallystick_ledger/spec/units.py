@@ -161,7 +161,9 @@ def credit_limit(state: State, place: Place, record: CreditLimit) -> list[Effect
 
 
 def _admit(state: State, account: AccountRow, highest: Amount) -> None:
-    """Admits an account to netting up to `highest`, lowering its debt limit if needed."""
+    """Allows an account to owe up to `highest` in netting, lowering the member's own cap on its
+    debt if that is higher.
+    """
     state.admissions.put(account.account, AdmissionRow(account.account, highest))
     member = state.members.get(account.account)
     if member is not None and member.maximum_debit > highest:

@@ -65,7 +65,7 @@ class ChannelRow(Row):
 
     @property
     def is_open(self) -> bool:
-        """Whether the channel is open or still in its challenge period."""
+        """Whether the channel is open, or is closing and can still redeem a voucher."""
         return self.status is not ChannelStatus.CLOSED
 
     @property

@@ -19,7 +19,7 @@ class DisputeStatus(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class CorrectionRow(Row):
-    """A payment that has been corrected, with the total refunded so far.
+    """The running total of refunds for one payment.
 
     Attributes:
         cited: The payment's sequence number.

@@ -97,7 +97,8 @@ class LimitRow(Row):
 
 @dataclass(frozen=True, slots=True)
 class LineRow(Row):
-    """A key's rotation chain and, for a chain's first key, its delegation parent.
+    """Links a key to the original key that it descends from by rotation. The original key's row
+    also stores the delegation parent.
 
     A rotation chain is a key together with its successors. There is a row for each key that
     replaced another (in rules version 1, only SPEND keys), and for the first key of a chain that
@@ -161,7 +162,7 @@ class MarkRow(Row):
 
     @property
     def window(self) -> LimitWindow:
-        """The window type of the marked limit."""
+        """The type of time window of the spending limit that this row refers to."""
         return LimitWindow(_LIMIT_KEY.unpack(self.limit)[1])
 
     def encode(self) -> bytes:

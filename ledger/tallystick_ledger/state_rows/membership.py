@@ -69,7 +69,8 @@ class NodeRow(Row):
         return cls(raft_id, SequenceNumber(0), 0, role, wish, keys, keys, addresses)
 
     def steps(self, number: int) -> tuple[Members, ...]:
-        """Returns the MEMBERS records that would move the node toward its desired state.
+        """Returns the MEMBERS records that would apply the changes that operators requested for
+        this node.
 
         A new node becomes a learner first. A key change does not have to wait for a role change.
         """

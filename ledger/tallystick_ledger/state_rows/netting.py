@@ -76,7 +76,7 @@ class MemberRow(Row):
 
 @dataclass(frozen=True, slots=True)
 class AdmissionRow(Row):
-    """The debt limit that a deferred unit's issuer has approved for an account.
+    """The most that an account may owe in netting, as approved by the deferred unit's issuer.
 
     Attributes:
         account: The account in the deferred unit.

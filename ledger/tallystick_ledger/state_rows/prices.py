@@ -92,7 +92,7 @@ class CardRow(Row):
 
     @property
     def meter_count(self) -> int:
-        """The number of length meters."""
+        """The number of meters that count toward the length of a request."""
         return len(self.length_meters)
 
     @property
@@ -213,7 +213,7 @@ class PriceLineRow(Row):
 
 @dataclass(frozen=True, slots=True)
 class TermsRow(Row):
-    """The pricing terms of a priced hold.
+    """The pricing terms of a hold that a rate card or quote prices.
 
     Attributes:
         hold: The hold's id.

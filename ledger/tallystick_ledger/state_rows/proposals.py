@@ -10,7 +10,7 @@ from tallystick_ledger.state_rows.base import Row, Table
 
 @dataclass(frozen=True, slots=True)
 class RulesRow(Row):
-    """The rules version in block headers, if it is newer than that of the genesis.
+    """The rules version in block headers. Stored only if it is newer than the genesis version.
 
     Attributes:
         version: The rules version.

@@ -19,7 +19,7 @@ from tallystick_ledger.state_rows.base import Row, Table
 
 @dataclass(frozen=True, slots=True)
 class QuoteRow(Row):
-    """A redeemed quote with its prices and the amount committed under it.
+    """A quote that has been used, with its prices and the amount counted against its cap.
 
     Attributes:
         quote: The quote's id.

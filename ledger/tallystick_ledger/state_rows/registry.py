@@ -129,7 +129,7 @@ class ForgottenKeyRow(Row):
 
     @classmethod
     def of(cls, key: PublicKey) -> Self:
-        """Creates the tombstone of a key from its last 16 bytes."""
+        """Creates an evicted key's tombstone, which stores the key's last 16 bytes."""
         return cls(key[limits.ID_BYTES :])
 
 

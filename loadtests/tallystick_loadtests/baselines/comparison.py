@@ -66,7 +66,9 @@ class Comparison:
 
     @property
     def per_verification(self) -> float | None:
-        """The median `Pair.per_verification` for the bulk profile, or else None."""
+        """For the bulk profile, the median ratio of ledger throughput to signature verification
+        rate. None for other profiles.
+        """
         if self.profile is not Profile.BULK:
             return None
         return round(statistics.median(pair.per_verification for pair in self.pairs), 2)
@@ -115,7 +117,8 @@ def compare(
     seconds: float,
     pairs: int,
 ) -> Comparisons:
-    """Runs `pairs` pairs of ledger and baseline runs, of `seconds` each, per baseline and profile.
+    """Benchmarks the ledger and each baseline alternately, `pairs` times per profile. Each run
+    lasts `seconds`.
 
     A `profile` of None runs all that each baseline supports. `directory` is scratch space on a real
     disk.

@@ -87,7 +87,7 @@ class Programs:
     def serving(
         self, name: str, *command: str | Path, stop: signal.Signals = signal.SIGTERM
     ) -> Iterator[Server]:
-        """Runs a server for the duration of the block, logging to `name`.log.
+        """Runs a server for the duration of the `with` block, logging to `name`.log.
 
         The command must stay in the foreground. It is stopped with the signal `stop`, and killed if
         it does not exit in time.

@@ -90,7 +90,7 @@ class StreamDriver:
         return True
 
     async def _write(self, call: StreamCall, pacer: Pacer, room: asyncio.Semaphore) -> None:
-        """Writes resends, then new messages, whenever the window has room."""
+        """Sends retries first and then new messages, while fewer than `window` are in flight."""
         while True:
             await room.acquire()
             turn = self._again.popleft() if self._again else await pacer.next()

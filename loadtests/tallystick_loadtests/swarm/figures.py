@@ -13,7 +13,8 @@ BOUND_SHARE = 0.9
 
 @dataclass(frozen=True, slots=True)
 class Requests:
-    """The counts, mean rate up to the last request, and latency of one type of Locust request.
+    """Statistics for one type of Locust request: counts, latency and mean rate. The rate is
+    measured up to the last request.
 
     `latency_ms` has p50, p99 and max. Locust rounds to about two significant digits.
     """
@@ -26,7 +27,7 @@ class Requests:
 
 @dataclass(frozen=True, slots=True)
 class SwarmReport:
-    """The results of one Locust run, `by_name` for `transfer` and `bulk` requests.
+    """The results of one Locust run. `by_name` has statistics for `transfer` and `bulk` requests.
 
     `users` is the peak, including `bulk_users`. `workers` is 0 for a single process.
     `transfers_per_s` counts successful ones. `signed_late` counts envelopes signed during the run,

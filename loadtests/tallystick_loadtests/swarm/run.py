@@ -203,7 +203,7 @@ def _locust(settings: SwarmSettings, load: Path) -> int:
 def _process(
     command: list[str], environment: dict[str, str], log: Path
 ) -> Iterator[subprocess.Popen[bytes]]:
-    """Runs a process that logs to `log`, and ensures that it exits after the block."""
+    """Runs a process that logs to `log`, and ensures that it exits when the `with` block ends."""
     with log.open("ab") as output:
         process = subprocess.Popen(
             command, env=environment, stdin=subprocess.DEVNULL, stdout=output, stderr=output

@@ -172,7 +172,7 @@ class JoinFile:
 
     @property
     def nodes_with_newcomer(self) -> bytes:
-        """The node table, with an INVITED row for the joining node if it has no row yet."""
+        """The node table, plus an INVITED row for the joining node if it is not listed yet."""
         details = self.details
         if self.raft_id in Membership.from_rows(self.genesis, self.nodes).known:
             return self.nodes

@@ -66,7 +66,9 @@ class Known:
 
 
 def new_table(directory: Path, known: Known) -> bytes:
-    """Returns the node table to adopt with the staged keys, or b"" if not yet due."""
+    """Returns the node table to use after switching to the staged keys, or b"" if it is too early
+    to switch.
+    """
     path = directory / NEXT_DIRECTORY / JOINING_FILE
     if not path.exists():
         return b""

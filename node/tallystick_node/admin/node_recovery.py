@@ -1,4 +1,4 @@
-"""Node recovery: rejoins a node under the same Raft id after it lost its directory.
+"""Node recovery: lets a node that lost its directory rejoin under the same Raft id.
 
 The keys survive in the key backup (key_backup.py). The log, the vote and all other persistent Raft
 state are lost.
@@ -108,7 +108,7 @@ def begin(directory: Path, copy: Path, raft_id: int) -> NodeIdentity:
 async def find_nodes(
     membership: Membership, own: int, ask: AskAmong, read: ReadTable
 ) -> Membership:
-    """Returns the newest membership found by querying peers transitively.
+    """Returns the newest membership found by querying peers, and the peers that they list.
 
     Starts from the key backup's `membership`, of which at least one member must respond. `own` is
     the recovering node's Raft id. The responses need not be trusted: a peer accepts a recovery only

@@ -36,7 +36,9 @@ def put_aside(directory: Path) -> None:
 def as_before(
     directory: Path, membership: Membership
 ) -> list[tuple[Member, SigningKey, SigningKey]]:
-    """Returns the previous key pairs that `membership` lists, each with its member."""
+    """Returns this node's previous key pairs that appear in `membership`, each with its member
+    entry.
+    """
     seeds = _read(directory / FORMER_FILE)
     keys = [
         SigningKey(seeds[end - SEED_BYTES : end])
@@ -51,7 +53,9 @@ def as_before(
 
 
 def forget(directory: Path, proved: Membership) -> None:
-    """Deletes the previous keys once a proven membership lists the current key."""
+    """Deletes the node's previous keys once a membership with a signed proof lists its current
+    key.
+    """
     path = directory / FORMER_FILE
     if path.exists():
         own = SigningKey((directory / IDENTITY_DIRECTORY / COSIGNER_SEED_FILE).read_bytes())

@@ -39,7 +39,8 @@ class NoAnswerError(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Repaired:
-    """The result of a log repair, after which all of the node's `entries` are intact.
+    """The result of a successful log repair. `entries` is the number of log entries, all now
+    intact.
 
     `put_back` maps each repaired index to the Raft id of the peer that supplied the entry.
     """
@@ -98,7 +99,9 @@ async def repair_entries(
 
 
 async def _put_back(store: Store, lost: Sequence[int], peers: Sequence[int], ask: Ask) -> int:
-    """Restores `lost` from the first peer with matching entries and returns its id."""
+    """Fetches the `lost` entries from the first peer with matching copies, restores them and
+    returns that peer's id.
+    """
     reasons = []
     for peer in peers:
         try:

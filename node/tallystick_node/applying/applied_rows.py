@@ -26,7 +26,7 @@ ORIGINAL_OFFSET: Final = 16
 
 
 def encode_applied(applied: Applied) -> bytes:
-    """Encodes a block's results for storage; empty if all succeeded without effects."""
+    """Encodes a block's results for storage. Empty if all records succeeded without effects."""
     if applied.plain:
         return b""
     counts = memoryview(applied.effect_counts).cast("I")
@@ -41,7 +41,9 @@ def encode_applied(applied: Applied) -> bytes:
 
 
 class AppliedBlock:
-    """An encoded block with its stored results and effects. `next_sequence` follows the block."""
+    """An encoded block with its stored results and effects. `next_sequence` is the first sequence
+    number after the block.
+    """
 
     def __init__(self, content: bytes, row: bytes | None) -> None:
         """Decodes a block and its result row. An empty row means all records succeeded."""

@@ -157,7 +157,9 @@ class Applier:
             self._loop.call_soon(self._apply_fast_path, entries)
 
     def _apply_fast_path(self, entries: Sequence[CommittedEntry]) -> None:
-        """Queues small entries, allowing them to run on the event loop if none can block."""
+        """Queues small entries to be applied, allowing that to happen on the event loop if none of
+        them could stall it.
+        """
         is_small = (
             # The worker may have applied some of these already, and a large block may be next.
             len(self._waiting) == len(entries)
@@ -170,7 +172,7 @@ class Applier:
             self._worker.put(self._apply_next, is_small=is_small)
 
     async def stop(self) -> None:
-        """Applies all queued entries, then stops the snapshot writer and the sealer."""
+        """Applies all queued entries, then stops writing snapshots and segment files."""
         self.hurry()
         await asyncio.sleep(0)  # small entries are queued in the next loop iteration
         await self._worker.stop()

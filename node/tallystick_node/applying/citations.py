@@ -37,7 +37,7 @@ class AppliedLog(Protocol):
 
 
 def citations_of(log: AppliedLog, block: bytes) -> bytes:
-    """Returns the encoded postings that a block cites, 208 bytes per cited record.
+    """Returns the earlier payments that a block's records refer to, encoded in 208 bytes each.
 
     Raises:
         DamagedLogError: A cited record cannot be read from `log`.

@@ -58,7 +58,9 @@ _FIRST_SEQUENCE: Final = 1  # format.md section 8
 
 
 def usable_catalogue(store: Store, chunk_records: int = HISTORY_CHUNK_RECORDS) -> Catalogue | None:
-    """Returns the stored catalogue, or None if missing or for another chunk size."""
+    """Returns the history index's catalogue (its list of sorted runs), or None if it is missing or
+    was built with a different chunk size.
+    """
     catalogue = store.read_catalogue()
     is_usable = catalogue is not None and catalogue.chunk_records == chunk_records
     return catalogue if is_usable else None
@@ -81,8 +83,8 @@ class History:
         chunk_records: int = HISTORY_CHUNK_RECORDS,
         machine: Environment = THIS_MACHINE,
     ) -> None:
-        """Opens the index, resetting it if the stored catalogue is unusable or of another chunk
-        size.
+        """Opens the history index, and resets it if its stored list of runs is unusable or was
+        built with a different chunk size.
 
         `kernel` must be the genesis state, or one that the on-disk index covers (`covered_until`).
 
@@ -121,11 +123,12 @@ class History:
 
     @property
     def is_behind(self) -> bool:
-        """Whether a chunk is waiting for the disk, in which case `applied` may block."""
+        """Whether index data is waiting to be written to disk, so that `applied` may block."""
         return len(self._waiting) > (self._resting is not None)
 
     def applied(self, next_sequence: int) -> None:
-        """Records apply progress and queues the current chunk for writing when full.
+        """Records how far the log is applied, and queues the in-memory chunk of the index for
+        writing once it is full.
 
         Blocks only if the disk cannot keep up. `next_sequence` is the sequence number after the
         block's last record.
@@ -137,7 +140,9 @@ class History:
             self._hand_over()
 
     def flush(self, then: Callable[[], None]) -> None:
-        """Queues an unsynced write of all collected postings, then `then`, on the worker."""
+        """Queues an unsynced write of all in-memory index entries. The worker thread calls `then`
+        after the write.
+        """
         self._take()
         self._hand_over()
         self._worker.put(then)
@@ -161,7 +166,9 @@ class History:
     # -- worker thread ---------------------------------------------------------------------------
 
     def _merge_a_page(self) -> bool:
-        """Merges one page. Returns False if no merge is due or the disk is full."""
+        """Writes the next page of a merge of index runs. Returns False if no merge is due or the
+        disk is full.
+        """
         self._merging = self._merging or self._next_merge()
         # A merge rewrites its input, so it pauses while the disk is full.
         if self._merging is None or self._store.room.fill >= Fill.FULL:

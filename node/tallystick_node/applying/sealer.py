@@ -97,7 +97,7 @@ class Cutter:
 
 
 class Sealer:
-    """Seals applied entries into segments on a rate-limited background thread.
+    """Moves applied entries into segment files on a rate-limited background thread.
 
     Call `applied` on the applying thread, and everything else on the event loop.
     """
@@ -110,7 +110,9 @@ class Sealer:
         *,
         segment_entries: int = SEGMENT_ENTRIES,
     ) -> None:
-        """Starts sealing any backlog left by the previous run or an earlier release."""
+        """Starts moving into segments any entries left over from the previous run or an earlier
+        release.
+        """
         self._cutter = Cutter(store, segment_entries=segment_entries)
         self._at_once = min(SEALED_AT_ONCE, segment_entries)
         self._applied_index = applied_index
@@ -124,7 +126,9 @@ class Sealer:
         self._begin_if_due()
 
     def applied(self, index: int, size_bytes: int) -> None:
-        """Counts an applied entry and starts sealing if enough entries are waiting."""
+        """Counts an applied entry, and starts writing to a segment if enough entries are
+        waiting.
+        """
         self._applied_index = index
         self._waiting_count += 1
         self._waiting_bytes += size_bytes
@@ -142,7 +146,9 @@ class Sealer:
             self._worker.put(self._work)
 
     def _work(self) -> None:
-        """Seals one batch and schedules the next after a pause that limits CPU use."""
+        """Writes one batch of entries to a segment, and schedules the next batch after a pause that
+        limits CPU use.
+        """
         started_s = self._now_s()
         share = self._share(started_s)
         self._waiting_count = self._waiting_bytes = 0

@@ -30,7 +30,9 @@ class SnapshotWriter:
         checkpoint_every_bytes: int,
         machine: Environment,
     ) -> None:
-        """Writes snapshots at least `checkpoint_every_bytes` of applied log apart."""
+        """Creates a writer that waits for at least `checkpoint_every_bytes` of applied log between
+        snapshots.
+        """
         self._kernel = kernel
         self._store = store
         self._history = history

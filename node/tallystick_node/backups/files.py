@@ -65,7 +65,7 @@ class BackupError(NodeError):
 
 @dataclass(frozen=True, slots=True)
 class Part:
-    """The manifest entry for one log file of a backup, which is named after `first_sequence`.
+    """The manifest entry for one log file of a backup. The file is named after `first_sequence`.
 
     The size and the hex SHA-256 cover the committed bytes.
     """
@@ -199,12 +199,12 @@ class Backup:
         return cls(directory)
 
     def write_restorations(self, notes: Sequence[Note]) -> None:
-        """Stores the ledger's restorations. The last one may still lack signatures."""
+        """Stores the ledger's restore decisions. The last one may still lack signatures."""
         replace_file(self.directory / RESTORED_FILE, encode_all(notes).encode())
 
     @property
     def restorations(self) -> tuple[Note, ...]:
-        """The ledger's restorations, oldest first. The last one may still lack signatures.
+        """The ledger's restore decisions, oldest first. The last one may still lack signatures.
 
         Raises:
             BackupError: The restorations file is corrupt.

@@ -32,7 +32,7 @@ from tallystick_node.storage import Store
 
 
 def add_all(backup: Backup, directories: Mapping[int, Path], *, threads: int) -> dict[int, LogEnd]:
-    """Adds the most up-to-date log to the backup and returns each node's log end.
+    """Adds the most up-to-date log to the backup, and returns where each node's log ends.
 
     Also verifies that no node has committed anything else. `directories` has all nodes, by Raft id,
     and they must be stopped.
@@ -72,7 +72,7 @@ def most_complete(stores: Mapping[int, Store]) -> int:
 def sign_for_all(
     text: str, backup: Backup, directories: Mapping[int, Path], ends: Mapping[int, LogEnd]
 ) -> Note:
-    """Permanently retires all nodes and signs the restoration with each node's key.
+    """Permanently retires all nodes, and signs the restore decision with each node's key.
 
     `text` asserts that the log ends with the backup. `directories` has all nodes, by Raft id, and
     `ends` is from `add_all`.

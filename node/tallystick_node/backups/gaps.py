@@ -12,7 +12,7 @@ from tallystick_ledger.proofs.receipts import SignedReceipt
 
 @dataclass(frozen=True, slots=True)
 class Signed:
-    """The tree head that a verified receipt or checkpoint attests to.
+    """The log size and Merkle root that a verified receipt or checkpoint attests to.
 
     Attributes:
         name: The name of the receipt or checkpoint file.
@@ -32,7 +32,7 @@ class Signed:
 
 
 def signed_in(name: str, read: SignedReceipt | Note, history: History) -> Signed:
-    """Verifies a receipt or checkpoint and returns the tree head that it attests to.
+    """Verifies a receipt or checkpoint and returns the log size and Merkle root that it signs.
 
     Raises:
         UnknownNodesError: The signers are unknown and may have joined later.
@@ -50,7 +50,8 @@ def signed_in(name: str, read: SignedReceipt | Note, history: History) -> Signed
 def split_discarded(
     shown: Iterable[Signed], restorations: Sequence[Restoration]
 ) -> tuple[list[Signed], list[tuple[Signed, Restoration]]]:
-    """Splits tree heads into those still valid and those discarded by a restoration.
+    """Splits verified receipts and checkpoints into those still valid and those that a restore from
+    backup discarded.
 
     The part of a discarded log that the restoration preserved must still be in the log. Verify that
     against the restorations' trees.
@@ -66,5 +67,7 @@ def split_discarded(
 
 
 def missing(size: int, shown: Iterable[Signed]) -> list[Signed]:
-    """Returns the tree heads larger than `size`, smallest first."""
+    """Returns the verified receipts and checkpoints whose log size exceeds `size`, smallest
+    first.
+    """
     return sorted((each for each in shown if each.size > size), key=lambda each: each.size)

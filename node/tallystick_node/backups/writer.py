@@ -107,7 +107,9 @@ class Writer:
 
     @property
     def is_full(self) -> bool:
-        """Whether a checkpoint is due: the file is full or the membership has changed."""
+        """Whether a checkpoint is due, because the log file is full or the membership has
+        changed.
+        """
         return self._is_long or self._new.signers < len(self._new.members)
 
     @property
@@ -115,7 +117,7 @@ class Writer:
         return self._tail is not None and self._tail.size_bytes >= self._part_bytes
 
     def add(self, block: bytes, row: bytes) -> None:
-        """Validates a block and appends it with its `encode_applied` row, to commit in `keep`.
+        """Validates a block and appends it with its encoded results. `keep` commits it later.
 
         Raises:
             BackupError: The block is out of order or has an invalid signature.

@@ -66,7 +66,7 @@ class Token(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Rule:
-    """The access rule for one RPC. `who` is shown in docs/operations/security.md."""
+    """The access rule for one RPC. `who` is the description in docs/operations/security.md."""
 
     who: str
     token: Token = Token.REQUIRED
@@ -205,7 +205,7 @@ class Sight:
 
 
 def reader_of(key: PublicKey, row: bytes | None, now_ns: int) -> Reader:
-    """Returns the reader for a registered key that is active and not expired.
+    """Returns the principal and scope of a registered key that is active and not expired.
 
     Args:
         key: The public key, which the caller has already proved to hold.

@@ -124,7 +124,7 @@ def _is_long(answer: Message | None) -> bool:
 
 
 def _accounts_of(envelope: Envelope) -> Iterator[bytes]:
-    """Yields the accounts named by the first records of an envelope."""
+    """Yields the accounts that an envelope's first `MAX_SEARCHED_RECORDS` records refer to."""
     for head in islice(envelope.heads(), MAX_SEARCHED_RECORDS):
         try:
             record = decode(head.data)

@@ -180,7 +180,7 @@ class _Client:
         self._go_on()
 
     def _go_on(self) -> None:
-        """Submits queued messages while the window allows, and applies backpressure.
+        """Submits queued messages up to the in-flight limit, and applies backpressure.
 
         Also stops after a rejected message, to yield to other connections.
         """
@@ -215,7 +215,9 @@ class _Client:
             self._go_on()
 
     def _send_early(self) -> None:
-        """Sends finished responses from the apply path, without raising into it."""
+        """Sends finished responses as soon as a block is applied. On an error, logs it and closes
+        the connection instead of raising.
+        """
         try:
             self._send_answers()
         except Exception:  # noqa: BLE001 - it is logged, and costs only this link

@@ -141,7 +141,9 @@ class LedgerService(ReadService):
     async def get_envelope(
         self, request: pb.GetEnvelopeRequest, caller: Caller, context: RawContext
     ) -> pb.GetEnvelopeResponse:
-        """Returns an envelope by id or sequence number, or whether it may still execute."""
+        """Looks up an envelope by id or sequence number. If it is not in the log, reports whether
+        it may still be executed.
+        """
         by = request.WhichOneof("by")
         if by is None:
             await abort(

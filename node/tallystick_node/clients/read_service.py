@@ -60,7 +60,7 @@ class ReadService:
         row_count: int,
         read: Callable[[Sight], Answer],
     ) -> tuple[Answer, int]:
-        """Runs `read` on a consistent state; returns its result and next sequence number.
+        """Runs `read` on a consistent state; returns its result and the next sequence number.
 
         The caller's key is looked up in that same state, because it may be revoked during the wait.
         """
@@ -89,7 +89,7 @@ async def wait_for_state(reads: Reads, options: pb.ReadOptions, context: RawCont
 
 
 async def check_ids(ids: bytes, limit: int, context: RawContext) -> None:
-    """Aborts with INVALID_ARGUMENT unless `ids` holds 1 to `limit` whole ids."""
+    """Aborts with INVALID_ARGUMENT unless `ids` is a concatenation of 1 to `limit` ids."""
     if len(ids) % ID_BYTES or not ids:
         await abort(
             context,

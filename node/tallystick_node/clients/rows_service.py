@@ -115,7 +115,9 @@ class RowService(ReadService):
     async def get_keys(
         self, request: pb.GetKeysRequest, caller: Caller, context: RawContext
     ) -> pb.GetKeysResponse:
-        """Returns all keys that a principal ever had, oldest first. The genesis caps them."""
+        """Returns all keys that a principal ever had, oldest first. The genesis limits their
+        number.
+        """
         if len(request.principal) != ID_BYTES:
             await abort(context, _INVALID, "missing or invalid principal id: expected 16 bytes")
 

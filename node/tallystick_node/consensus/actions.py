@@ -34,12 +34,12 @@ OnCommitted = Callable[[Sequence[CommittedEntry]], None]
 
 class OnLeading(Protocol):
     def __call__(self, *, leading: bool) -> None:
-        """Reports whether this node is a leader on which `Replica.propose` works."""
+        """Reports whether this node is the leader and can accept calls to `Replica.propose`."""
 
 
 @dataclass(slots=True)
 class Send:
-    """Action: send a frame to a peer, on the bulk or the control stream."""
+    """Action: send a frame to a peer, on either the bulk stream or the control stream."""
 
     to: int
     bulk: bool
@@ -60,7 +60,7 @@ class Persist:
 
 @dataclass(slots=True)
 class Commit:
-    """Action: apply these committed entries in order, then call `applied` for the last."""
+    """Action: apply these committed entries in order, then call `applied` with the last index."""
 
     entries: tuple[CommittedEntry, ...]
 
@@ -92,7 +92,9 @@ class BlockJob:
 
 @dataclass(frozen=True, slots=True)
 class Check:
-    """Action: validate blocks off the event loop, in ticket order, then call `checked`."""
+    """Action: validate blocks off the event loop, then call `checked`. Checks must run in the order
+    of their `ticket` numbers.
+    """
 
     ticket: int
     jobs: tuple[BlockJob, ...]
@@ -100,7 +102,9 @@ class Check:
 
 @dataclass(frozen=True, slots=True)
 class BadBlock:
-    """The first block of a `Check` that failed validation, with a result code below 64."""
+    """The first block of a `Check` that failed validation. Its `code` is below 64, the range for
+    rejections before the log.
+    """
 
     job: BlockJob
     code: int

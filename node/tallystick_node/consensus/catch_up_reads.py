@@ -14,7 +14,9 @@ from tallystick_node.throttle import Throttle
 
 
 class CatchUpReader:
-    """Reads old entries on a worker, throttled for learners. Use only on the event loop."""
+    """Reads old entries on a worker thread, at a limited rate for learners. Call its methods only
+    on the event loop.
+    """
 
     def __init__(
         self,
@@ -23,7 +25,9 @@ class CatchUpReader:
         pace: Throttle,
         give: Callable[[int, list[LogEntry]], None],
     ) -> None:
-        """Reads from `store` on `reader`, and calls `give` with the first index and entries."""
+        """Creates a reader that reads from `store` on the worker `reader`, and passes the first
+        index and the entries to the callback `give`.
+        """
         self._store = store
         self._reader = reader
         self._pace = pace

@@ -1,4 +1,4 @@
-"""Tracks the sequence number and log time that each next block must continue.
+"""Tracks the sequence number and earliest timestamp that the next block must have.
 
 A block states its first sequence number and timestamp, and each record consumes one sequence number
 and one nanosecond. The next block starts after both (format.md section 8); `ChainTip` is that
@@ -49,7 +49,7 @@ class BlockPlace(NamedTuple):
         )
 
     def continues(self, tip: ChainTip) -> bool:
-        """Returns whether this block's sequence number and time can follow `tip`."""
+        """Returns whether this block has the sequence number and timestamp that `tip` requires."""
         return (
             self.first_sequence == tip.next_sequence
             and self.timestamp_ns >= tip.min_next_timestamp_ns
@@ -71,13 +71,13 @@ def changes_members(payload: bytes) -> bool:
 
 
 def newest_rules(payloads: Iterable[bytes]) -> int | None:
-    """Returns the rules version of the first block in `payloads`, or None."""
+    """Returns the rules version of the newest block, given `payloads` newest first, or None."""
     places = (block_place(payload) for payload in payloads)  # Raft's internal entries are empty
     return next((place.rules_version for place in places if place), None)
 
 
 class Link(NamedTuple):  # created for every entry, and a tuple is cheapest
-    """A log entry's term and size, and the chain tip after it."""
+    """A log entry's term and size, and the constraints on the block that follows it."""
 
     term: int
     tip: ChainTip
@@ -85,7 +85,8 @@ class Link(NamedTuple):  # created for every entry, and a tuple is cheapest
 
 
 class Chain:
-    """The chain tip after each log entry, from the last applied entry onward.
+    """Tracks the constraints on the next block (`ChainTip`) after each log entry, from the last
+    applied entry onward.
 
     Attributes:
         floor: The lowest index that is tracked.

@@ -42,7 +42,7 @@ class Timeouts:
 
 
 class CampaignGuard:
-    """Restricts campaigns during membership changes: guards 1 and 4 of membership.py."""
+    """Restricts election campaigns during membership changes (guards 1 and 4 in membership.py)."""
 
     def __init__(self, core: RaftCore, chain: Chain, writes: Writes) -> None:
         self._core = core
@@ -51,7 +51,9 @@ class CampaignGuard:
         self._heeded = 0
 
     def is_allowed(self) -> bool:
-        """Guard 1: returns False while a committed membership change is not yet applied."""
+        """Returns whether this node may campaign: False while a committed membership change is not
+        yet applied (guard 1).
+        """
         return not 0 < self._chain.next_change <= self._writes.commit_index
 
     def heed(self, role: RaftRole) -> None:
@@ -64,7 +66,7 @@ class CampaignGuard:
                 self.end()
 
     def end(self) -> None:
-        """Guard 4: steps down, so a candidate counts no votes under the old configuration."""
+        """Ends a campaign, so that no votes are counted under the old membership (guard 4)."""
         self._core.step_down()
 
 

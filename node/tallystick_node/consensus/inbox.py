@@ -48,7 +48,7 @@ _NO_TICKET: Final = 0
 
 
 class TermLookup(Protocol):
-    """The Raft core's lookup of entry terms, used below the chain's floor."""
+    """Looks up the terms of log entries in the Raft core, for entries older than `Chain` tracks."""
 
     def term_at(self, index: int) -> int:
         """Returns the term of the entry at `index`, or 0 for index 0 or a compacted entry."""
@@ -85,7 +85,9 @@ class Append:
 
 @dataclass(frozen=True, slots=True)
 class FutureBlock:
-    """A block dated `ahead_ns` ahead of the local clock, too far. Its append was dropped."""
+    """A block whose timestamp is too far ahead of the local clock, by `ahead_ns`. Its AppendEntries
+    message was dropped.
+    """
 
     term: int
     index: int
@@ -121,7 +123,7 @@ class Inbox:
         return term == self._queues[peer].distrusted_term
 
     def distrust(self, peer: int, term: int) -> None:
-        """Marks `peer` as distrusted in `term` and drops its queued messages."""
+        """Drops the queued messages from `peer` and distrusts it for the rest of `term`."""
         queue = self._queues[peer]
         queue.distrusted_term = max(term, queue.distrusted_term)
         for append in queue.appends:
@@ -175,12 +177,14 @@ class Inbox:
             append.ready = True
 
     def origin(self, ticket: int) -> tuple[int, int] | None:
-        """Returns the peer and term of a ticket's message, or None if it was dropped."""
+        """Returns the peer and term of the message being validated under a ticket number, or None
+        if the message was dropped.
+        """
         known = self._tickets.get(ticket)
         return (known[0], known[1].frame.term) if known else None
 
     def next(self, peer: int) -> Append | Check | FutureBlock | None:
-        """Returns the peer's next message that is ready for Raft, or a check it needs.
+        """Returns the peer's next validated message, or the validation request that it still needs.
 
         Call again after each step, until it returns None.
         """
@@ -222,7 +226,8 @@ class Inbox:
         return None
 
     def _base(self, append: Append) -> tuple[int, ChainTip] | None:
-        """Returns the position of the first new entry and the log's chain tip before it.
+        """Returns the position of a message's first new entry, and the constraints (`ChainTip`)
+        that its block must meet.
 
         Returns None if the log lacks the previous entry or no entry is new.
         """
@@ -233,7 +238,9 @@ class Inbox:
         return (position, link.tip) if link else None
 
     def _promised_base(self, peer: int, append: Append) -> tuple[int, ChainTip] | None:
-        """Like `_base`, but for a message that follows one that is still queued."""
+        """Returns the constraints on a message's first entry when the preceding entry is still
+        queued and not yet in the log.
+        """
         frame = append.frame
         if self._in_log(frame.index, frame.log_term):
             return None
@@ -266,14 +273,18 @@ class Inbox:
         return Check(append.ticket, tuple(jobs))
 
     def _tip_before(self, append: Append, position: int) -> ChainTip | None:
-        """Returns the chain tip that the entry at `position` was validated against."""
+        """Returns the constraints (`ChainTip`) that the entry at `position` was validated
+        against.
+        """
         tip = append.base
         for place in append.places[append.first_checked : position]:
             tip = place.tip if place else tip
         return tip
 
     def _promised(self, peer: int, index: int, term: int) -> ChainTip | None:
-        """Returns the chain tip after a queued entry, or None if it is not queued."""
+        """Returns the constraints on the block after a queued entry, or None if the entry is not
+        queued.
+        """
         for append in reversed(self._queues[peer].appends):
             position = index - append.frame.index - 1
             if append.first_checked <= position < len(append.entries):

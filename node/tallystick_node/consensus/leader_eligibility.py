@@ -1,4 +1,4 @@
-"""Decides whether a node is fit to lead, from its clock, disk and log.
+"""Decides whether a node is fit to lead, based on its clock, disk and log.
 
 Once per second, a node probes its peers (peers/health_probes.py) and evaluates itself:
 
@@ -74,7 +74,7 @@ class Candidate(Protocol):
 
     @property
     def tip(self) -> ChainTip:
-        """The chain tip after the last log entry."""
+        """The sequence number, earliest timestamp and rules version for the next block."""
 
     @property
     def uncommitted_entries(self) -> int:
@@ -100,7 +100,9 @@ class Candidate(Protocol):
         """Returns the match index of `peer`, or 0 if this node is not the leader."""
 
     def set_stale_guard(self, doubt: StaleReplicaGuard | None) -> None:
-        """Installs the stale replica guard, or removes it if None."""
+        """Sets the election restrictions for a node that may have started from an old copy of its
+        directory. None removes them.
+        """
 
     def hand_over(self, avoid: int = 0) -> int:
         """Starts a leadership transfer and returns the target's Raft id, or 0 if none."""
@@ -109,7 +111,7 @@ class Candidate(Protocol):
         """Sets whether this node lets other nodes campaign first."""
 
     def fall_silent(self) -> None:
-        """Steps down and sits out elections. Another call extends the pause."""
+        """Steps down and sits out elections for a while. Another call extends the pause."""
 
 
 class LeaderEligibility:
@@ -133,7 +135,8 @@ class LeaderEligibility:
         proved_until: Callable[[int], int] = lambda index: index,
         companions: frozenset[int] = frozenset(),
     ) -> None:
-        """Creates the monitor, and installs a stale replica guard if one is needed.
+        """Creates the monitor, and restricts the node in elections if it may have started from an
+        old copy of its directory.
 
         `sync_ns` returns the typical duration of a log fsync. `act` runs a call on `candidate` and
         then the resulting actions. `lead_with_any_clock` skips the clock checks. A `directory` of
@@ -196,7 +199,9 @@ class LeaderEligibility:
         return self._any_clock or self._clocks.off_ns(self.now(), log_time_ns) <= 0
 
     def all_know_rules(self, version: int, lost: Collection[int]) -> bool:
-        """Returns whether all peers, except silent `lost` ones, support rules `version`."""
+        """Returns whether all peers support rules `version`, ignoring unresponsive peers in
+        `lost`.
+        """
         return self._clocks.all_know_rules(version, self._peers, lost, self.now())
 
     def may_leave(self) -> bool:
@@ -213,7 +218,7 @@ class LeaderEligibility:
         self._removed_by.add(peer)
 
     def disowned_by(self, peer: int, refusal: str) -> None:
-        """Handles a peer's rejection of this node as removed or unknown."""
+        """Handles a peer's response that this node was removed or is unknown to the peer."""
         if refusal == Refusal.GONE:
             self.removed_by(peer)
         elif refusal == Refusal.UNKNOWN_PEER:
@@ -252,7 +257,9 @@ class LeaderEligibility:
         return self._rounds_kept_up.get(peer, 0) >= ROUNDS_TO_KEEP_UP
 
     def is_original(self) -> bool:
-        """Returns whether this node is known not to be a stale replica."""
+        """Returns whether this node is known not to be running from an old copy of its
+        directory.
+        """
         return self._doubt is None
 
     def heard_ns(self, peer: int) -> int:
@@ -264,14 +271,17 @@ class LeaderEligibility:
         return self._candidate.term, self._candidate.log_end[1]
 
     def on_peer_recovered(self, peer: int) -> None:
-        """Transfers leadership after `peer` has lost its directory and acknowledged entries.
+        """Transfers leadership because `peer` lost its directory, including entries that it had
+        acknowledged.
 
         A leader never resends entries below a peer's match index, but the next leader does.
         """
         self._act(lambda: self._hand_over(avoid=peer))
 
     def gives_way_to_id(self, id_time_ns: int) -> bool:
-        """Transfers leadership if an id is in the future only by this node's clock."""
+        """Transfers leadership if the timestamp in a client's id shows that this node's clock is
+        behind its peers' clocks.
+        """
         if not self._clocks.would_take_id(id_time_ns, self.now(), MAX_ID_AHEAD_NS):
             return False
         ahead_s = (id_time_ns - self._clock_ns()) / _NS_PER_S
@@ -335,7 +345,8 @@ class LeaderEligibility:
             self.compare_logs(peer, vitals, acknowledged if is_comparable else 0)
 
     def compare_logs(self, peer: int, vitals: HealthProbe, acknowledged: int) -> None:
-        """Detects a stale replica, this node or `peer`, from the peer's log position.
+        """Uses a peer's log position to detect whether this node or `peer` is running from an old
+        copy of its directory.
 
         `acknowledged` is the peer's match index from before the probe was sent.
         """
@@ -353,7 +364,9 @@ class LeaderEligibility:
                 self._act(lambda: self._hand_over(avoid=peer))
 
     def _check_staleness(self) -> None:
-        """Raises an alarm while this node may be stale, and lifts the guard once safe."""
+        """Raises an alarm while this node may be running from an old copy of its directory, and
+        lifts its election restrictions once that is safe.
+        """
         doubt, log_end = self._doubt, self._candidate.log_end
         if doubt is None or self._directory is None:
             return

@@ -64,7 +64,9 @@ class Writes:
         return Persist(number, tuple(starmap(LogEntry, entries)), state)
 
     def finish(self, number: int) -> list[Write]:
-        """Removes and returns the batches that are durable once write `number` is."""
+        """Removes and returns the `Ready` batches that are durable now that write `number` has
+        finished.
+        """
         waiting = self._waiting
         done: list[Write] = []
         while waiting and (waiting[0].number <= number or not waiting[0].needs_write):

@@ -47,7 +47,9 @@ class Persister:
         on_durable: Callable[[int], None],
         machine: Environment,
     ) -> None:
-        """Calls `on_durable` on the event loop with the last `Persist` number of each group."""
+        """Creates a persister that calls `on_durable` on the event loop after each group of writes,
+        with the number of the group's last `Persist`.
+        """
         self._store = store
         self._metrics = metrics
         self._on_durable = on_durable

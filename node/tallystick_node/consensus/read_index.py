@@ -27,7 +27,9 @@ class ReadBatcher:
     """Shares ReadIndex rounds among concurrent reads. Use only on the event loop."""
 
     def __init__(self, ask: Callable[[bytes], None]) -> None:
-        """`ask` sends a ReadIndex request with a context, and may raise RaftRefused."""
+        """Creates a batcher. `ask` sends a ReadIndex request with a context, and may raise
+        RaftRefused.
+        """
         self._ask = ask
         self._contexts = itertools.count(1)
         self._next: list[asyncio.Future[int]] = []

@@ -359,7 +359,9 @@ class Replica:
         return await self._reads.read_index()
 
     def change_members(self, membership: Membership) -> None:
-        """Switches to a new membership. Call before `applied` for the entry that changed it."""
+        """Switches to a new membership. Call this before passing the change's log entry to
+        `applied`.
+        """
         self.links.change_members(membership)
         if membership.number == self._membership.number:
             return
@@ -373,7 +375,7 @@ class Replica:
 
     @property
     def tip(self) -> ChainTip:
-        """The chain tip after the last log entry, committed or not."""
+        """The constraints on the next block, given all log entries, committed or not."""
         return self._consensus.tip
 
     @property
@@ -484,7 +486,9 @@ class Replica:
         self._carry_out()
 
     def _on_refused(self, peer: int, why: str) -> None:
-        """Halts because a peer knows a different incarnation: this node has lost Raft state."""
+        """Halts the node because a peer knows it under a different incarnation, which means that it
+        has lost its Raft state.
+        """
         if self._halted:
             return
         self._halted = True

@@ -148,7 +148,7 @@ class Consensus:
 
     @property
     def tip(self) -> ChainTip:
-        """The chain tip after the last log entry, committed or not."""
+        """The constraints on the next block, given all log entries, committed or not."""
         return self._chain.tip
 
     @property
@@ -322,7 +322,8 @@ class Consensus:
         self._pump()
 
     def change_members(self, voters: AbstractSet[int], learners: AbstractSet[int]) -> None:
-        """Switches the core to a new configuration. Call before `applied` for its entry.
+        """Switches the Raft core to a new membership. Call this before passing the change's log
+        entry to `applied`.
 
         A leader that the change removes asks a successor to campaign immediately.
 
@@ -352,7 +353,9 @@ class Consensus:
             self._stand_again()
 
     def _stand_again(self) -> None:
-        """Resumes campaigns and any deferred TimeoutNow after a membership change applies."""
+        """Allows campaigns again after a membership change is applied, and acts on any deferred
+        TimeoutNow.
+        """
         if self._candidature.is_allowed():
             self._core.allow_campaigns(self._tick_count >= self._silent_until_tick)
             call, self._call = self._call, None
@@ -403,7 +406,7 @@ class Consensus:
         self._is_reluctant = reluctant
 
     def fall_silent(self) -> None:
-        """Steps down and sits out elections. Another call extends the pause.
+        """Steps down and sits out elections for a while. Another call extends the pause.
 
         A leader asks a successor to campaign, so that it need not wait for the election timeout.
         """
@@ -433,7 +436,9 @@ class Consensus:
         self._actions.append(Alarm(AlarmKind.BLOCK_FROM_THE_FUTURE, peer, block.term, detail))
 
     def _drain(self, peer: int) -> None:
-        """Steps the peer's queued appends into the core, up to the first unvalidated one."""
+        """Passes the peer's queued appends to the Raft core, stopping at the first unvalidated
+        one.
+        """
         while (item := self._inbox.next(peer)) is not None:
             if isinstance(item, Check):
                 self._actions.append(item)
@@ -507,7 +512,9 @@ class Consensus:
                 self._actions.append(Send(to, bulk, frame))
 
     def _unsaid(self) -> frozenset[int]:
-        """Returns the message types that rules 3, 7 and 8 currently suppress."""
+        """Returns the Raft message types that this node must not send now, because it has stepped
+        down, is letting others campaign first, or may be stale.
+        """
         if self._is_silent():
             return LEADER_MESSAGE_BYTES
         if self._doubt is not None:
@@ -561,7 +568,9 @@ class Consensus:
             self._actions.append(MayPropose(self._shown.term))
 
     def _watch_progress(self) -> None:
-        """Rule 3: silences a leader that commits nothing, and ends an expired silence."""
+        """Makes a leader that has committed nothing for too long step down and sit out elections,
+        and ends that pause when it expires.
+        """
         if self._silent_until_tick == self._tick_count:
             self._show(self._shown.term)
             self._allow_proposals()

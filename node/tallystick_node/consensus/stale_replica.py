@@ -62,7 +62,7 @@ _MASK_AND_BIRTH: Final = struct.Struct("=I76xqI")
 _log = structlog.get_logger(__name__)
 
 LogEnd: TypeAlias = tuple[int, int]
-"""The term and index of a log's last entry, which compare as in a Raft election."""
+"""The term and index of a log's last entry. Tuples compare as logs do in a Raft election."""
 
 
 def is_copy(directory: Path) -> bool:
@@ -77,7 +77,7 @@ def is_copy(directory: Path) -> bool:
 
 
 def note_original(directory: Path) -> bool:
-    """Marks the directory as the original and returns whether the write succeeded."""
+    """Marks the directory as not being a copy, and returns whether the write succeeded."""
     path = directory / DATABASE_DIRECTORY / ORIGINAL_FILE
     unfinished = path.with_suffix(".new")
     try:
@@ -110,14 +110,17 @@ def is_new(directory: Path) -> bool:
 
 
 def votes_again(directory: Path) -> bool:
-    """Returns whether a recovered node has caught up, judging from its directory alone."""
+    """Returns whether a recovered node has caught up and may vote, judging by its directory
+    alone.
+    """
     return _names_itself(directory / DATABASE_DIRECTORY / ORIGINAL_FILE)
 
 
 async def refresh_marker_forever(
     directory: Path, sync_count: Callable[[], int], is_original: Callable[[], bool]
 ) -> None:
-    """Rewrites the ORIGINAL marker periodically, whenever the log's `sync_count` has changed.
+    """Periodically rewrites the ORIGINAL file, which shows that the directory is not a copy, if the
+    log has been synced since the last time.
 
     `is_original` returns whether the node is known not to be stale.
     """
@@ -131,7 +134,9 @@ async def refresh_marker_forever(
 
 
 def _names_itself(path: Path) -> bool:
-    """Returns whether a marker file is absent or records its own identity."""
+    """Returns whether a marker file is absent or is not a copy: the birth time or inode number
+    stored in it matches its own.
+    """
     try:
         inode, made_ns = map(int, path.read_bytes().split())
     except FileNotFoundError:
@@ -158,7 +163,8 @@ def _made_ns(path: Path) -> int:
 
 
 def _was_original(directory: Path) -> bool:
-    """Returns whether the legacy marker of earlier releases is valid or absent.
+    """Returns whether the copy-detection file that earlier releases wrote is absent or shows that
+    the directory is not a copy.
 
     It records the inode and ctime of INCARNATION (a `chown` advances the ctime) and the inode of
     SYNCED. A genuine marker was written right after its birth, whereas a copy's mtime precedes its
@@ -184,7 +190,9 @@ def _was_original(directory: Path) -> bool:
 
 
 class StaleReplicaGuard:
-    """Restricts a possibly stale replica until it has caught up with all its peers."""
+    """Restricts a node that may have started from an old copy of its directory, until it has caught
+    up with all its peers.
+    """
 
     def __init__(self, others: Collection[int]) -> None:
         self._others = frozenset(others)
@@ -211,7 +219,9 @@ class StaleReplicaGuard:
             self._furthest = max(self._furthest, log_end)
 
     def may_follow(self, term: int) -> bool:
-        """Returns whether following a leader of `term` cannot contradict a forgotten vote."""
+        """Returns whether this node can follow a leader of `term` without contradicting a vote that
+        it may have forgotten.
+        """
         return not self.silent and term >= self._term
 
     def allows(self, term: int, log_end: LogEnd) -> bool:
@@ -219,7 +229,9 @@ class StaleReplicaGuard:
         return not self.silent and term > self._term and log_end >= self._furthest
 
     def is_over(self, applied_end: LogEnd) -> bool:
-        """Returns whether enough has been applied to lift the restrictions."""
+        """Returns whether this node has applied enough of the log to take full part in
+        elections.
+        """
         return self.has_caught_up(applied_end) and applied_end[0] >= self._term
 
     def has_caught_up(self, log_end: LogEnd) -> bool:

@@ -1,4 +1,6 @@
-"""The server side of a peer's direct TLS connection: a hello, then frames (wire.py)."""
+"""The server side of a peer's direct TLS connection, which carries an identifying hello and then
+Raft frames (wire.py).
+"""
 
 import asyncio
 import ssl

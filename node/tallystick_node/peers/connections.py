@@ -113,7 +113,9 @@ class Connections(Transport):
 
     @property
     def given_up_ns(self) -> int:
-        """The time of the latest restoration that excluded this live node, or 0."""
+        """The time of the latest restore from backup that left out this node although it was still
+        running, or 0.
+        """
         return self._lineage.given_up_ns
 
     async def ask_vitals(self, peer: int) -> bytes | None:
@@ -163,7 +165,9 @@ class Connections(Transport):
             asyncio.get_running_loop().call_later(OLD_KEYS_S, self._end_keys, ended)
 
     def _end_keys(self, raft_ids: Mapping[bytes, int]) -> None:
-        """Closes connections that use replaced keys, and forgets nodes that those reported."""
+        """Closes connections that use replaced keys, and forgets any membership learned from those
+        peers.
+        """
         if self._is_closed:
             return
         self._open_lanes.end_keys(raft_ids)

@@ -59,7 +59,9 @@ class DirectConnection(asyncio.Protocol):
     def __init__(
         self, on_message: Callable[[bytes], None], most_bytes: int = MAX_FRAME_BYTES
     ) -> None:
-        """Calls `on_message` for each message in order, and closes on one over `most_bytes`."""
+        """Creates a connection that calls `on_message` for each message in order, and closes if a
+        message exceeds `most_bytes`.
+        """
         self.ended: asyncio.Future[Exception | None] = asyncio.get_running_loop().create_future()
         self._on_message = on_message
         self._cutter = FrameDecoder(most_bytes)
@@ -250,8 +252,8 @@ async def dial(
 
 
 async def _introduce(connection: socket.socket, proof: bytes) -> None:
-    """Sends the pre-TLS proof, and raises DirectConnectionRejectedError unless the peer accepts
-    it.
+    """Sends proof of this node's identity before the TLS handshake. Raises
+    DirectConnectionRejectedError unless the peer accepts it.
     """
     loop = asyncio.get_running_loop()
     try:

@@ -44,7 +44,7 @@ class GrpcStream:
     identity: Final = b""  # gRPC does not expose the server's key to a client
 
     def __init__(self, channel: aio.Channel, lane: str, hello: Hello) -> None:
-        """Calls the method `lane`, with this node's hello as the metadata.
+        """Calls the gRPC method `lane`, with this node's identity (`Hello`) as the metadata.
 
         `channel` must not be shared, or a large append could delay a heartbeat.
         """

@@ -1,4 +1,5 @@
-"""Pre-TLS proofs that a connection comes from a peer (signing/peer_handshake.py).
+"""Proofs, sent before the TLS handshake, that a connection comes from a peer
+(signing/peer_handshake.py).
 
 Proofs are based on the nodes' ledger keys. A node's next key is accepted too, because it may switch
 keys before this node learns of it.
@@ -57,7 +58,9 @@ class Handshakes:
         self._seen = {each: self._seen.get(each, {}) for each in self._keys}
 
     def make(self, peer: int, *, is_next: bool = False) -> bytes:
-        """Returns a new proof for `peer`, for its next key if `is_next` is set."""
+        """Returns a new proof of identity to send to `peer`. With `is_next`, the proof is for the
+        key that the peer is rotating to.
+        """
         keys = self._keys.get(peer)
         secret = self._secrets[keys[-1 if is_next else 0]] if keys else b""
         return peer_handshake.prove(secret, self._own, os.urandom(peer_handshake.NONCE_BYTES))

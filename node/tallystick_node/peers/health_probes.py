@@ -62,7 +62,7 @@ class HealthProbe:
     nodes: bytes = field(default=b"", repr=False, compare=False)
 
     def know_rules(self, version: int) -> bool:
-        """Returns whether the node supports the final form of rules `version`."""
+        """Returns whether the node supports rules `version`, and not just a draft of it."""
         return version < self.newest_rules if self.rules_draft else version <= self.newest_rules
 
     def encode(self) -> bytes:
@@ -88,7 +88,7 @@ class Moment:
 
 @dataclass(frozen=True, slots=True)
 class _Reading:
-    """A peer's latest probe response. `doubt_ns` is its clock reading's uncertainty."""
+    """A peer's latest probe response. `doubt_ns` is the uncertainty of the peer's clock reading."""
 
     vitals: HealthProbe
     heard_ns: int
@@ -141,7 +141,8 @@ class Clocks:
         return 0
 
     def off_ns(self, now: Moment, log_time_ns: int) -> int:
-        """Returns how far this clock is ahead (+) or behind (-), or 0 if it seems right.
+        """Returns how far this node's clock is ahead of (+) or behind (-) its peers' clocks, or 0
+        if it seems right.
 
         `log_time_ns` is the local log time, or 0 for an empty log.
         """
@@ -176,7 +177,9 @@ class Clocks:
         return 0
 
     def refuse(self, log_time_ns: int, now: Moment) -> bool:
-        """Returns whether too few peers would accept a block at `log_time_ns` to commit."""
+        """Returns whether a block with timestamp `log_time_ns` could not commit, because too few
+        peers would accept it.
+        """
         taking = [
             each
             for each in self._fresh(now)
@@ -194,7 +197,8 @@ class Clocks:
         )
 
     def would_take_id(self, id_time_ns: int, now: Moment, tolerance_ns: int) -> bool:
-        """Returns whether an id is in the future only according to this node's clock.
+        """Returns whether the timestamp in a client's id is acceptable to the peers, while this
+        node's clock is clearly behind theirs.
 
         `id_time_ns` is by the client's clock, and may be up to `tolerance_ns` ahead.
         """

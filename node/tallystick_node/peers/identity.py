@@ -127,7 +127,9 @@ class NodeIdentity:
 
     @property
     def lineage(self) -> bytes:
-        """The 32-byte restore epoch, which peers must share (governance/restore.py)."""
+        """The 32-byte id of the ledger's history of restores from backup, which must match between
+        peers (governance/restore.py).
+        """
         return lineage(self.ledger_id, self.restorations)
 
     @property
@@ -189,7 +191,8 @@ def initialise(directory: Path, genesis_bytes: bytes, raft_id: int, *, nodes: by
 
 
 def transport_identity(certificate_pem: bytes) -> bytes:
-    """Returns the SHA-256 of a certificate's DER SubjectPublicKeyInfo, which is pinned.
+    """Returns the SHA-256 of a certificate's DER SubjectPublicKeyInfo, by which peers identify a
+    node.
 
     Raises:
         ValueError: The input is not a PEM certificate.

@@ -85,7 +85,7 @@ class InboundStreams:
         return self._raft_ids
 
     def change_members(self, others: Collection[Member], gone: Mapping[int, Member]) -> None:
-        """Sets the peers to accept, and the removed nodes to reject as such.
+        """Sets the peers to accept, and the former members to reject as removed.
 
         A peer in a key rotation is also accepted with its next certificate.
         """
@@ -143,7 +143,9 @@ class InboundStreams:
             self._lanes.pop(lane).end()
 
     def end_keys(self, identities: Collection[bytes]) -> None:
-        """Closes the streams that use one of these keys, unless it is accepted again."""
+        """Closes the streams that use one of these TLS keys, unless the key is again accepted for
+        that peer.
+        """
         for (peer, lane), found in list(self._lanes.items()):
             if found.identity in identities and self._raft_ids.get(found.identity) != peer:
                 self._lanes.pop((peer, lane)).end()

@@ -16,13 +16,15 @@ from tallystick_node.storage import Store
 
 
 def lost_peers(store: Store, peers: Collection[int]) -> set[int]:
-    """Returns the peers that the latest recovery declared lost."""
+    """Returns the peers that the latest node recovery declared lost."""
     kept = store.recovery
     return set(SignedRecovery.decode(kept).recovery.lost.intersection(peers)) if kept else set()
 
 
 def companions(store: Store, raft_id: int) -> frozenset[int]:
-    """Returns the peers that accepted this node's recovery, if it was the latest one."""
+    """Returns the peers that accepted this node's recovery, or an empty set if the latest node
+    recovery was not this node's.
+    """
     kept = store.recovery
     recovery = SignedRecovery.decode(kept).recovery if kept else None
     if recovery is None or recovery.raft_id != raft_id:
@@ -48,7 +50,9 @@ class Incarnations:
         self.recovery = SignedRecovery.decode(kept) if kept else None
 
     async def accepts(self, raft_id: int, incarnation: bytes) -> bool:
-        """Returns whether an incarnation matches the pin, pinning it on first contact."""
+        """Returns whether an incarnation matches the one stored for the peer. Stores it on first
+        contact.
+        """
         if raft_id not in self._known:
             async with self.changing:
                 if not self.may_count(raft_id, incarnation):

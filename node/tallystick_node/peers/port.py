@@ -113,7 +113,9 @@ class PeerPort:
                 connection.close()
 
     def _wait(self, connection: socket.socket, host: str) -> None:
-        """Waits for a connection's first bytes, evicting the oldest if too many wait."""
+        """Waits for a connection's first bytes. If too many connections are waiting, closes the
+        oldest.
+        """
         loop = asyncio.get_running_loop()
         self._silent[connection] = host
         loop.add_reader(connection, self._speaks, connection)

@@ -1,4 +1,4 @@
-"""Restore epochs, which keep nodes from before and after a restoration apart.
+"""Restore epochs, which keep nodes from before a restore from backup apart from those after it.
 
 Operators can restore a ledger from a backup onto new nodes
 (tallystick_ledger/governance/restore.py). If disks that were thought lost turn up later, the old
@@ -40,7 +40,8 @@ REPLACED_FILE: Final = "REPLACED"
 
 
 class RestoreEpoch:
-    """This node's restore epoch, and the checks against other nodes' epochs.
+    """This node's restore epoch, which identifies the restores from backup that it has gone
+    through, and the checks against its peers' epochs.
 
     Attributes:
         hello: The hello that this node presents to peers.
@@ -71,7 +72,9 @@ class RestoreEpoch:
         return PeerRefusalError(Refusal.RESTORED, encode_all(self._identity.restorations))
 
     def is_replaced(self, shown: str) -> bool:
-        """Returns whether a peer's restorations supersede this node, and records it if so."""
+        """Returns whether a peer's restore decisions show that this node was superseded, and
+        records that if so.
+        """
         identity, start = self._identity, self._start
         try:
             notes = parse_all(shown)
@@ -99,7 +102,7 @@ def note_replaced(identity: NodeIdentity, shown: str) -> None:
 
 
 def check_replaced(directory: Path) -> None:
-    """Raises ReplacedError if a restoration has superseded this node."""
+    """Raises ReplacedError if a restore from backup has superseded this node."""
     if (directory / REPLACED_FILE).exists():
         raise ReplacedError(
             "operators have restored this ledger from a backup, without this node. Keep its "
@@ -110,7 +113,7 @@ def check_replaced(directory: Path) -> None:
 def check_restoration_signatures(
     identity: NodeIdentity, membership: Membership, operators: Operators, next_sequence: int
 ) -> None:
-    """Raises WrongStoreError if a new restoration lacks the required signatures.
+    """Raises WrongStoreError if a new restore decision lacks the required signatures.
 
     Applies only until the first record after the restoration, as the operators may change after
     that.

@@ -250,7 +250,9 @@ class PeerStream:
         return None if self._way is None else await self._way.ask_vitals()
 
     async def ask_note(self, size: int) -> bytes | None:
-        """Requests a signed checkpoint. Returns None over gRPC: release 0.1 never needs one."""
+        """Requests a signed checkpoint. Returns None if the peer is connected over gRPC, since
+        release 0.1 never needs such a request.
+        """
         way = self._way
         return await way.ask_note(size) if isinstance(way, OutboundConnection) else None
 

@@ -99,7 +99,7 @@ class Listing:
     with_conts: bool = False
 
     def tags(self) -> bytes:
-        """Returns a bitmap of the index tags that can match this query."""
+        """Returns a bitmap of the record tags in the history index that can match this query."""
         kinds = {history_tag_of_kind(kind) for kind in self.kinds}
 
         def is_wanted(tag: int) -> bool:
@@ -113,7 +113,7 @@ class Listing:
 
     @property
     def is_filtered(self) -> bool:
-        """Whether the query has filters that the index tags alone cannot decide."""
+        """Whether the query has filters that cannot be evaluated from the history index alone."""
         return bool(self.kinds or self.code or self.counterparty)
 
     def token(self, position: int) -> bytes:
@@ -228,7 +228,9 @@ class HistoryReads:
     def _own(
         self, listing: Listing, low: int, high: int, most: int
     ) -> tuple[list[tuple[int, int]], int | None]:
-        """Returns the account's (sequence, tag) candidates, and the last one if more remain."""
+        """Returns the (sequence number, tag) of the account's records that may match, and the last
+        of those sequence numbers if more remain.
+        """
         search = self._search(
             listing, listing.account, (low, high), most + 1, always=listing.tags()
         )
@@ -238,7 +240,8 @@ class HistoryReads:
     def _shared(
         self, listing: Listing, low: int, high: int
     ) -> tuple[list[tuple[int, int]], int | None]:
-        """Like `_own`, but only for records that also involve the counterparty.
+        """Returns the account's records that may match and also involve the counterparty, in the
+        same form as `_own`.
 
         The page always ends at one of the caller's own records. An end that depended on the other
         account would leak the number and timing of that account's records.
@@ -273,7 +276,9 @@ class HistoryReads:
         always: bytes = _NO_TAG,
         listed: bytes = b"",
     ) -> HistorySearch:
-        """Searches an account's postings for tags in `always` or sequences in `listed`."""
+        """Searches an account's history index for records whose tag is in `always` or whose
+        sequence number is in `listed`.
+        """
         search = HistorySearch(
             account,
             *within,
@@ -289,7 +294,8 @@ class HistoryReads:
     def _rows(
         self, listing: Listing, wanted: Sequence[tuple[int, int]]
     ) -> Iterator[tuple[bytes, list[bytes], bytes]]:
-        """Yields each candidate's row, effects and CONT records, within the read budget.
+        """Yields the row, effects and CONT records of each record that may match, up to the limit
+        on reads.
 
         The row is empty for a candidate that does not match the filter.
         """
@@ -374,7 +380,9 @@ class HistoryReads:
 
 
 def shows_record(page: Page) -> bool:
-    """Returns whether the page's first row exists and reveals its record."""
+    """Returns whether the page has a first row, and that row's record is not hidden from the
+    reader.
+    """
     return not _is_hidden(page.records[: _ROW.size])
 
 

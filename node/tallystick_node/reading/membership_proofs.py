@@ -136,7 +136,8 @@ class MembershipProofs:
             return b""
 
     async def with_genesis_signatures(self, note: Note) -> Note:
-        """Adds genesis nodes' signatures to a checkpoint that has none, if possible.
+        """Tries to add signatures from the genesis nodes to a checkpoint that none of them has
+        signed.
 
         Released SDKs know only the genesis keys, and reject a checkpoint signed only by a later
         member. The request is retried, since peers may apply the latest block slightly after this
@@ -174,7 +175,7 @@ class MembershipProofs:
 
     @property
     def file(self) -> MembersFile:
-        """The members file with all proved changes."""
+        """The members file, with every membership change that has a signed proof."""
         steps = tuple(map(self._proof_of, self.store.proved_steps))
         return MembersFile(self.genesis, steps, self.addresses, self.certificates)
 
@@ -223,7 +224,9 @@ class MembershipProofs:
         return history
 
     def _by_former_keys(self, receipt: SignedReceipt, membership: Membership) -> list[Note]:
-        """Signs a receipt's checkpoint with this node's previous keys in `membership`."""
+        """Signs a receipt's checkpoint with those of this node's previous keys that `membership`
+        lists.
+        """
         tree = Checkpoint.parse(receipt.checkpoint.text)
         time_ns = self.store.tree_time_ns(tree.size) or receipt.timestamp_ns
         return [

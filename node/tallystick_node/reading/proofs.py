@@ -168,7 +168,9 @@ class Proofs:
         return note
 
     def _remember(self, size: int, leaf_count: int) -> None:
-        """Durably records the tree before signing, so the node never signs a fork."""
+        """Durably records the Merkle tree before it is signed, so that the node never signs two
+        conflicting logs.
+        """
         read = self._store.tree_hashes
         if self._signed_size is None:
             signed_size, root = self._store.signed_tree()
@@ -217,7 +219,9 @@ class Proofs:
         )
 
     def _leaf(self, found: FoundEnvelope) -> tuple[Leaf, int]:
-        """Rebuilds an envelope's leaf, checks it against the tree and returns its index too."""
+        """Rebuilds an envelope's Merkle leaf, checks it against the tree, and returns it with its
+        index.
+        """
         header, signature = (
             found.envelope[:ENVELOPE_HEADER_BYTES],
             found.envelope[ENVELOPE_HEADER_BYTES:ENVELOPE_PREFIX_BYTES],

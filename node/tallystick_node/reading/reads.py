@@ -99,12 +99,12 @@ class Reads:
 
     @property
     def applied_index(self) -> int:
-        """The last log index that is applied and has its derived rows written."""
+        """The last log index that is applied and has its results and index rows stored."""
         return self._applied_index
 
     @property
     def log_time_ns(self) -> int:
-        """The earliest timestamp for the block after the last applied and stored one."""
+        """The earliest timestamp allowed for the next block to be applied and stored."""
         return self._log_time_ns
 
     @property
@@ -157,7 +157,8 @@ class Reads:
     async def wait_for_state(
         self, *, stale: bool, at_least_sequence: int, timeout_s: float
     ) -> None:
-        """Waits until a read is linearizable (unless `stale`) and sees a given record.
+        """Waits until the state is current enough for a linearizable read (skipped if `stale`) and
+        includes a given record.
 
         Raises:
             NotLeaderError, NoQuorumError: A linearizable read could not be confirmed.
@@ -177,7 +178,7 @@ class Reads:
     async def read_consistently(
         self, party: bytes, row_count: int, read: Callable[[], Rows]
     ) -> tuple[Rows, int]:
-        """Runs `read` on one state, and returns its result and the next sequence number.
+        """Runs `read` on a consistent state, and returns its result and the next sequence number.
 
         Blocks are applied concurrently, so an overlapping read is retried a few times. After that,
         the sequence number may be slightly older than the rows, so a watch from it still misses

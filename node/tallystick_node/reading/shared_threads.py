@@ -67,7 +67,7 @@ class SharedThreads:
 
 
 class Places:
-    """A pool of slots in which no party can hold more than remain free."""
+    """A pool of slots. A party can take another only while it holds fewer than are free."""
 
     def __init__(self) -> None:
         self._taken: Counter[Hashable] = Counter()

@@ -1,4 +1,4 @@
-"""A node's durable storage: Raft log and vote, indexes, snapshots and peer pins."""
+"""A node's durable storage: Raft log and vote, indexes, snapshots and peers' incarnations."""
 
 from tallystick_node.storage.rows import HardState, LogEntry, Recovered
 from tallystick_node.storage.store import Store

@@ -75,7 +75,7 @@ class Wanted:
 
 @dataclass(frozen=True, slots=True)
 class AuditLogPage:
-    """One page of the audit log, which has no missing entries from `complete_since_ns` on."""
+    """One page of the audit log. The log has no missing entries from `complete_since_ns` on."""
 
     reads: list[AuditRead]
     complete_since_ns: int
@@ -85,7 +85,7 @@ class AuditLogFile:
     """A size-limited audit log in SQLite. Use from one thread only."""
 
     def __init__(self, path: Path, now_ns: int, max_bytes: int = MAX_TRAIL_BYTES) -> None:
-        """Opens or creates the file. A new file is complete from `now_ns` on."""
+        """Opens or creates the file. A new file records that it has no gaps from `now_ns` on."""
         path.touch(mode=0o600)
         self._max_bytes = max_bytes
         self._db = sqlite3.connect(path)

@@ -146,7 +146,8 @@ class Database:
 
     @staticmethod
     def peek(path: Path, key: bytes) -> bytes | None:
-        """Reads a default-family row as of the last intact WAL record, without writing.
+        """Reads a row from the default column family as of the last intact WAL record, without
+        modifying the database.
 
         Raises:
             DamagedLogError: Files other than the write-ahead log are corrupt.

@@ -36,7 +36,7 @@ _ID_TIME_SHIFT: Final = 80  # the upper 48 of 128 bits are milliseconds
 
 
 class DerivedRows(NameRows, OperatorRows, MembershipChangeRows, TreeRows):
-    """Writes and queries the derived rows, which replay can rebuild.
+    """Writes and queries block results and lookup indexes, which replaying the log can rebuild.
 
     Only the apply thread may write. Any thread may read.
     """
@@ -61,7 +61,7 @@ class DerivedRows(NameRows, OperatorRows, MembershipChangeRows, TreeRows):
         leaves: Leaves | None = None,
         steps: Sequence[MembershipChange] = (),
     ) -> None:
-        """Writes one block's derived rows in a single unsynced batch. A failure is fatal.
+        """Writes one block's results and index rows in a single unsynced batch. A failure is fatal.
 
         Args:
             index: The block's log index.
@@ -115,7 +115,7 @@ class DerivedRows(NameRows, OperatorRows, MembershipChangeRows, TreeRows):
         return self._placed(sequence, 0)
 
     def first_leaf_of(self, sequence: int) -> int | None:
-        """Returns the first leaf index of the block that contains `sequence`."""
+        """Returns the index of the first Merkle leaf of the block that contains `sequence`."""
         return self._placed(sequence, 2)
 
     def _placed(self, sequence: int, number: int) -> int | None:
@@ -191,12 +191,14 @@ class DerivedRows(NameRows, OperatorRows, MembershipChangeRows, TreeRows):
 
 
 def _span(big_endian_id: bytes) -> int:
-    """Returns the time span of an id. Only ids in the same span can share a run."""
+    """Returns the number of the 8.2-second interval in which an id was created. Each row of the id
+    index covers only one interval.
+    """
     return int.from_bytes(big_endian_id, "big") >> (_ID_TIME_SHIFT + ID_SPAN_BITS)
 
 
 def _runs(ids: bytes) -> Iterator[bytes]:
-    """Splits sorted id rows into runs that each lie within one time span."""
+    """Splits sorted id rows into groups that were each created in the same 8.2-second interval."""
     while ids:
         last = _span(ids[-ID_ROW_BYTES:][:ID_BYTES])
         if _span(ids[:ID_BYTES]) == last:

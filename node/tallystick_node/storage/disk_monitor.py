@@ -63,7 +63,9 @@ class DiskMonitor:
             await asyncio.sleep(DISK_CHECK_S)
 
     async def look(self) -> None:
-        """Measures free space, manages the reserve and transfers leadership if full."""
+        """Measures free space, resizes the reserve file, and transfers leadership if the disk is
+        full.
+        """
         room = self._store.room
         before_bytes = room.free_bytes
         fill = room.measure()
@@ -81,7 +83,7 @@ class DiskMonitor:
             self._handed_over_s = self._clock_s()
 
     async def _write_out(self, lost_bytes: int) -> Fill:
-        """Flushes the memtables if there is room, and returns the new fill level.
+        """Flushes the memtables if there is room, and returns how full the disk is afterwards.
 
         A flush temporarily needs extra space, and a failed write is fatal. So it waits while
         another program is filling the disk, and uses the reserve if necessary. `lost_bytes` is the

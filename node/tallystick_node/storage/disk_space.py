@@ -1,4 +1,5 @@
-"""Free disk space thresholds, and a reserve file that lets a full node restart.
+"""Free disk space thresholds, and a file that reserves space so that a node with a full disk can
+restart.
 
 A write that fails for lack of space terminates the node, and RocksDB needs to write even to open. A
 node with a full disk could thus neither serve nor restart, so it stops accepting writes earlier.
@@ -67,7 +68,9 @@ class DiskSpace:
         return self.fill
 
     def has_room(self, size_bytes: int) -> bool:
-        """Returns whether `size_bytes` can be written without reaching `Fill.OUT`."""
+        """Returns whether `size_bytes` can be written without free space falling to the lowest
+        level, `Fill.OUT`.
+        """
         return _free_bytes(self._name) - size_bytes >= self._margin_bytes // _OUT_SHARE
 
     def keep_reserve(self) -> None:

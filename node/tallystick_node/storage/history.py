@@ -1,4 +1,4 @@
-"""On-disk storage of the history index: sorted runs and their catalogue.
+"""On-disk storage of the history index: sorted runs of entries, and the catalogue that lists them.
 
 The index is derived from the log and can be rebuilt by replay. A *run* holds the postings of
 consecutive records, as pages sorted by account (see the core's `_history.pyi`). Column family
@@ -35,12 +35,14 @@ _NUMBER: Final = struct.Struct(">Q")
 _IS_COMPLETE: Final = 1
 
 Page = tuple[bytes, bytes, int]
-"""A page of a run: a 24-byte key (account, first sequence), its bytes, its postings."""
+"""A page of the history index: its 24-byte key (account, first sequence number), its content and
+its number of entries.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class Run:
-    """A sorted run of postings for the sequence numbers [first, end).
+    """A sorted run of history index entries for the sequence numbers [first, end).
 
     Level 0 is a partial chunk, 1 a chunk, and higher levels merge several lower runs. `is_complete`
     means it ends at a chunk boundary, as it always does from level 1 on.
@@ -58,7 +60,9 @@ class Run:
 
 @dataclass(frozen=True, slots=True)
 class Catalogue:
-    """The runs of the history index, in sequence order, and the chunk size it was built with."""
+    """The list of the history index's sorted runs, in log order, and the chunk size that the index
+    was built with.
+    """
 
     chunk_records: int
     runs: tuple[Run, ...] = ()
@@ -68,7 +72,9 @@ class Catalogue:
         return self.runs[-1].end if self.runs else first
 
     def chunk_first(self, first: int) -> int:
-        """Returns the start of the incomplete chunk, or `first` if no chunk is complete."""
+        """Returns the sequence number after the history index's last complete chunk of records, or
+        `first` if there is none.
+        """
         return next((run.end for run in reversed(self.runs) if run.is_complete), first)
 
     def encode(self) -> bytes:
@@ -120,7 +126,7 @@ class HistoryRows:
             fatal("history: write", error)
 
     def clear_history_behind(self, end: int) -> None:
-        """Deletes the pages of unpublished runs that start at or after `end`."""
+        """Deletes the pages of runs that are not in the catalogue and start at or after `end`."""
         levels = range(MAX_HISTORY_LEVEL + 1)
         self._delete([(_PREFIX.pack(level, end), bytes([level + 1])) for level in levels])
 
@@ -128,7 +134,9 @@ class HistoryRows:
         self._delete([_range_of(run)])
 
     def write_pages(self, run: Run, pages: Sequence[Page]) -> None:
-        """Writes pages of a run, which searches ignore until it is published."""
+        """Writes pages of a run. Searches ignore them until `publish` adds the run to the
+        catalogue.
+        """
         try:
             for start in range(0, len(pages), HISTORY_PAGES_A_WRITE):
                 self._database.let_history_flush()
@@ -182,7 +190,7 @@ def _range_of(run: Run) -> tuple[bytes, bytes]:
 def search_run(
     cursor: Cursor, run: Run, search: HistorySearch, *, account: bytes, newest_first: bool
 ) -> None:
-    """Feeds `search` the pages of a run that may contain the account's postings.
+    """Passes to `search` the pages of a run that may contain the account's index entries.
 
     `cursor` must date from a time when the run was in the catalogue. `account` (16 bytes) and
     `newest_first` must match `search`.

@@ -1,4 +1,4 @@
-"""Read access to derived indexes that treats any read error as fatal.
+"""Read access to the indexes derived from the log. Any read error is fatal.
 
 A RocksDB iterator looks the same at the end of the data and at an unreadable block; only `status`
 distinguishes them. Reporting "not found" for "unreadable" could make clients pay twice. Indexes are
@@ -60,7 +60,9 @@ class Index:
     """Thread-safe read access to one column family of derived rows."""
 
     def __init__(self, name: str, rocks: Rdict, directory: Path) -> None:
-        """Wraps the column family `rocks`. `directory` is where `REBUILD` is created."""
+        """Wraps the column family `rocks`. If it is corrupt, a `REBUILD` marker file is created in
+        `directory`.
+        """
         self._name = name
         self._rocks = rocks
         self._directory = directory

@@ -85,7 +85,9 @@ class LogRows:
             fatal("persist: write", error)
 
     def sync(self) -> None:
-        """Makes all earlier writes durable and advances the sync mark. A failure is fatal."""
+        """Makes all earlier writes durable, and records that in the sync mark file, which detects
+        lost writes. A failure is fatal.
+        """
         try:
             group = self._state.group
             self._database.sync()
@@ -95,7 +97,7 @@ class LogRows:
             fatal("persist: sync", error)
 
     def sync_mark(self) -> None:
-        """Makes the sync mark itself durable. A failure is fatal."""
+        """Fsyncs the sync mark, the file that records the last synced write. A failure is fatal."""
         try:
             self._mark.sync()
         except OSError as error:
@@ -106,7 +108,8 @@ class LogRows:
         return self._sealed.lost_with(index) if index < self.open_from else [index]
 
     def put_back(self, payloads: Mapping[int, bytes]) -> bool:
-        """Durably restores corrupt payloads, or writes nothing and returns False if digests differ.
+        """Durably replaces corrupt payloads. Returns False and writes nothing if the replacements
+        do not match the stored digests.
 
         `payloads` must cover all indexes from `lost_with`, and need not be trusted. A write failure
         is fatal.
@@ -155,7 +158,8 @@ class LogRows:
             fatal("seal", error)
 
     def free_rows(self, min_bytes: int = SEALED_ROWS_BYTES) -> None:
-        """Deletes the rows of sealed entries once their segments total `min_bytes`.
+        """Deletes the database rows of entries that were copied to segments, once those segments
+        total `min_bytes`.
 
         Call only on the sealer thread. A failure is fatal.
         """
@@ -216,7 +220,7 @@ class LogRows:
 
     @property
     def open_from(self) -> int:
-        """The index of the first entry that is not sealed in a segment."""
+        """The index of the first entry that has not been moved to a segment."""
         return self._sealed.row.last + 1
 
     @property
@@ -315,7 +319,8 @@ class LogRows:
 def check_log(
     database: Database, state: StateRow, sealed: SealedRow
 ) -> tuple[tuple[int, int], ...]:
-    """Checks that the unsealed log is contiguous up to the state row's last index.
+    """Checks that the log entries after the last segment are contiguous up to the recorded last
+    index.
 
     Returns:
         The (first index, term) of each run of entries with the same term, ascending.

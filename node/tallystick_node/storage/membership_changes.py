@@ -26,8 +26,8 @@ _PROOF: Final = b"proof"
 
 @dataclass(frozen=True, slots=True)
 class MembershipChange:
-    """A MEMBERS or AUTHORITY record's position, its block's log index and the tree size after
-    it.
+    """The location of a MEMBERS or AUTHORITY record: its position, its block's log index and the
+    tree size after that block.
     """
 
     sequence: int
@@ -62,7 +62,9 @@ class MembershipChangeRows:
         return min(index, unproved[0].index - 1) if unproved else index
 
     def put_steps(self, batch: WriteBatch, steps: Sequence[MembershipChange]) -> None:
-        """Adds a block's changes to a batch, skipping those that replay repeats."""
+        """Adds a block's membership changes to a batch, skipping those already stored before a
+        replay.
+        """
         last = self._steps[-1].sequence if self._steps else 0
         for step in steps:
             if step.sequence > last:

@@ -58,7 +58,7 @@ class NameRows:
         return count
 
     def names_known(self, wanted: int) -> int:
-        """Returns the number of indexed names, or `wanted` if known to be complete.
+        """Returns the number of indexed names, or `wanted` if the index is known to be complete.
 
         `wanted` is the number of names in the state. A complete index is counted only once, since
         names are never deleted.

@@ -67,7 +67,7 @@ class OperatorRows:
                 self._operators.setdefault(principals[start : start + ID_BYTES], 0)
 
     def put_operators(self, batch: WriteBatch, ids: bytes) -> None:
-        """Adds the operators' envelopes among the id rows `ids` to a batch.
+        """Adds index entries to a batch for the envelopes in `ids` that operators signed.
 
         `ids` has the same format as in `write_applied`.
         """
@@ -79,7 +79,9 @@ class OperatorRows:
     def operators_envelopes(
         self, low: int, high: int, limit: int, *, newest_first: bool
     ) -> list[tuple[int, int]]:
-        """Returns (first sequence, operator's genesis position) for envelopes in [low, high)."""
+        """Returns the first sequence number and the operator's position in the genesis for each
+        operator envelope in [low, high).
+        """
         cursor = self._database.operators.cursor()
         if newest_first:
             cursor.seek_for_prev(_ENVELOPE + index_key(high - 1))

@@ -39,7 +39,9 @@ def index_of_key(key: bytes) -> int:
 
 @dataclass(slots=True, unsafe_hash=True)
 class HardState:
-    """Raft's persistent state: latest term, the Raft id voted for in it or 0, and commit index."""
+    """Raft's persistent state: the latest term, the vote in that term (a Raft id, or 0) and the
+    commit index.
+    """
 
     term: int
     vote: int
@@ -73,7 +75,7 @@ class Recovered:
 
 @dataclass(slots=True)
 class StateRow:
-    """The row that ends each group of log writes, with the state as of that group.
+    """The row written at the end of each group of log writes, with the Raft state at that point.
 
     `group` is the number of earlier groups, which is compared with the sync mark.
     """

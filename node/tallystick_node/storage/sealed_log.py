@@ -1,4 +1,4 @@
-"""The sealed part of the log: a hash chain of segment files.
+"""The older part of the log, stored as a hash chain of segment files.
 
 Entries 1 … `last` are in segment files (segments.py). Later entries, the *open part*, are in
 RocksDB rows (log.py). A segment takes effect with the batch that registers it; until then, its
@@ -46,7 +46,7 @@ _TABLES_KEPT: Final = 16
 
 @dataclass(frozen=True, slots=True)
 class SealedRow:
-    """The database's record of how far the log is sealed.
+    """The database row that records how much of the log has been moved to segments.
 
     Attributes:
         whole_from: The first index that this node has. 1, unless it started without the old log.
@@ -91,13 +91,16 @@ class _Named(NamedTuple):
 
 
 class SealedLog:
-    """Locates, reads and repairs the segment files of one store. `row` is their current extent.
+    """Locates, reads and repairs the segment files of one store. `row` records how much of the log
+    they cover.
 
     Only one thread may call `put` and `mend`. Any thread may read.
     """
 
     def __init__(self, database: Database, directory: Path, ledger_id: bytes) -> None:
-        """Loads the sealed log's row, raising DamagedLogError if it is corrupt."""
+        """Loads the row that records the extent of the segments, raising DamagedLogError if it is
+        corrupt.
+        """
         self._database = database
         self._ledger_id = ledger_id
         self.directory = directory / SEGMENTS_DIRECTORY
@@ -140,7 +143,7 @@ class SealedLog:
             raise DamagedLogError(str(error), max(low, error.index)) from error
 
     def paths(self, low: int = 1) -> list[Path]:
-        """Returns the paths of the segments from the one that contains `low`, in order."""
+        """Returns the paths of the segment that contains `low` and all later ones, in order."""
         found, index = list[Path](), self.row.last
         while index >= max(low, self.row.whole_from):
             named = self._named(index)

@@ -66,7 +66,8 @@ Runs = tuple[tuple[int, int], ...]
 
 @dataclass(frozen=True, slots=True)
 class Table:
-    """A segment's table of contents, for log indexes `first` to `last`. Its hash is the name.
+    """A segment's table of contents, for log indexes `first` to `last`. The table's hash is the
+    segment's name.
 
     `previous` is the previous segment's name, or `NO_SEGMENT`. `runs` has the entries' terms, from
     `first`. `chunks` has each chunk's (first index, SHA-256), ascending.
@@ -248,7 +249,7 @@ class SegmentWriter:
     """
 
     def __init__(self, directory: Path, ledger_id: bytes, previous: bytes, first: int) -> None:
-        """Starts a segment at log index `first`, after the segment hashed `previous`.
+        """Starts a segment at log index `first`. `previous` is the hash of the preceding segment.
 
         Creates `directory` if necessary. `previous` is `NO_SEGMENT` for the first segment.
 

@@ -1,4 +1,4 @@
-"""The store: a node's Raft log, derived indexes, snapshots and peer pins.
+"""The store: a node's Raft log, derived indexes, snapshots and peers' incarnations.
 
 | path | contents |
 |---|---|
@@ -273,7 +273,8 @@ class Store(LogRows, DerivedRows, HistoryRows):
     # -- peers -----------------------------------------------------------------------------------
 
     def pin_incarnation(self, raft_id: int, incarnation: bytes) -> bytes:
-        """Durably pins a peer's incarnation unless one is pinned, and returns the pin.
+        """Durably stores a peer's incarnation unless one is already stored, and returns the stored
+        one.
 
         Blocks for an fsync on first contact.
         """
@@ -294,7 +295,8 @@ class Store(LogRows, DerivedRows, HistoryRows):
         return kept
 
     def keep_recovery(self, recovery: bytes, gone: Collection[int]) -> None:
-        """Durably stores a signed recovery and unpins the peers in `gone`.
+        """Durably stores a signed node recovery, and forgets the incarnations of the peers in
+        `gone`.
 
         Blocks for an fsync.
         """
@@ -316,7 +318,7 @@ class Store(LogRows, DerivedRows, HistoryRows):
 
 
 def _open_database(database: type[Database], path: Path, mark: SyncMark, turn: int) -> Database:
-    """Opens the database, discarding a torn write-ahead log only if it was unsynced."""
+    """Opens the database. A torn write-ahead log is discarded only if it had not been synced."""
     try:
         return database.open(path, turn=turn)
     except DamagedLogError:
@@ -342,7 +344,9 @@ def _check_owner(database: Database, owner: Owner) -> None:
 
 
 def _read_state(database: Database, mark: SyncMark, sealed: SealedRow) -> StateRow:
-    """Reads the state row, raising its commit index to cover applied and sealed entries."""
+    """Reads the stored Raft state, advancing its commit index to cover entries that are applied or
+    in segments.
+    """
     state = _check_state(database.rows.get(STATE_KEY), mark)
     applied: bytes | None = database.rows.get(APPLIED_KEY)
     known = index_of_key(applied) if applied else 0
@@ -352,7 +356,9 @@ def _read_state(database: Database, mark: SyncMark, sealed: SealedRow) -> StateR
 
 
 def _check_state(row: bytes | None, mark: SyncMark) -> StateRow:
-    """Parses the state row, raising DamagedLogError if it is behind the sync mark."""
+    """Parses the stored Raft state, raising DamagedLogError if it is older than the last write
+    known to be synced.
+    """
     if row is None:
         raise DamagedLogError(
             "the Raft hard state is missing: this node may already have voted, so it must not start"

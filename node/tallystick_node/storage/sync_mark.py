@@ -114,7 +114,7 @@ class SyncMark:
             self.sync()
 
     def sync(self) -> None:
-        """Makes the mark durable.
+        """Fsyncs the file that records the last synced write group.
 
         Raises:
             OSError: The fsync failed.

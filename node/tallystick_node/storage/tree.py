@@ -30,7 +30,7 @@ _BLOCK_ENDS: Final = 255  # above any real level: 2^64 leaves need only eight
 
 
 class Leaves(NamedTuple):
-    """A block's additions to the log tree, from the leaf index `first`.
+    """A block's additions to the log's Merkle tree, starting at the leaf index `first`.
 
     `hashes` has 32 bytes per envelope and is never empty. `subtrees` is as in `Applied.subtrees`.
     """
@@ -84,7 +84,8 @@ class TreeRows:
         return b"".join(parts)
 
     def signed_tree(self) -> tuple[int, bytes]:
-        """Returns the size and root of the largest tree recorded for signing.
+        """Returns the size and root of the largest Merkle tree that this node has signed or was
+        about to sign.
 
         Initially, this is the empty tree.
 

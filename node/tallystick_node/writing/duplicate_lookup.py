@@ -75,7 +75,8 @@ class DuplicateLookup:
         self.close = self._thread.close
 
     async def by_sequence(self, first_sequences: Sequence[int]) -> Mapping[int, Original]:
-        """Returns the original results for these first sequence numbers, within a budget.
+        """Returns the original results of the envelopes that start at these sequence numbers, up to
+        a limit on reads.
 
         Raises:
             ReadTimeoutError: The newest block's rows were not written in time.
@@ -95,7 +96,9 @@ class DuplicateLookup:
     # -- lookup thread ---------------------------------------------------------------------------
 
     def _read(self, wanted: Sequence[int]) -> dict[int, Original]:
-        """Reads the originals for sorted sequence numbers, until the budget runs out."""
+        """Reads the original results of the envelopes at these sorted sequence numbers, up to a
+        limit on reads.
+        """
         found: dict[int, Original] = {}
         budget = MAX_ORIGINAL_BYTES
         at = 0
@@ -144,7 +147,9 @@ class DuplicateLookup:
         return found or (Code.TOO_LATE if self.store.is_whole else Code.UNAVAILABLE)
 
     def _original_at(self, sequence: int, envelope: bytes) -> Original | None:
-        """Returns the results at `sequence` if that envelope has the same content."""
+        """Returns the results of the envelope at `sequence` if it has the same content as the
+        resubmitted one.
+        """
         block = self._block_of(sequence)
         if block is None:
             return None

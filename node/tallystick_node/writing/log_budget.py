@@ -34,7 +34,9 @@ _REVOKING_EXTRA_SHARE: Final = 16
 
 @dataclass(eq=False)
 class LogBudget:
-    """A leaky bucket of log bytes, `daily_bytes` for each principal. `clock_s` is monotonic."""
+    """Limits each principal to `daily_bytes` of log per day, using a leaky bucket. `clock_s` must
+    be monotonic.
+    """
 
     kernel: Kernel
     daily_bytes: int

@@ -63,7 +63,7 @@ class MembershipChanger:
                 await self.submit(step)
 
     def next_step(self) -> Members | None:
-        """Returns the next change that keeps a quorum available, or None.
+        """Returns the next membership change that keeps a quorum available, or None.
 
         Additions come before removals, so a node leaves only after its replacement has joined.
         """

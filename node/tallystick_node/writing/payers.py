@@ -25,7 +25,8 @@ class Budget(Protocol):
 def find_payer(
     submission: Submission, admission: Admission, position: int, budget: Budget | None
 ) -> None:
-    """Sets a submission's payer, and rejects envelopes of principals over quota.
+    """Sets the principal that a submission counts against, and rejects envelopes from principals
+    over quota.
 
     On a full disk, all new client envelopes are rejected. Duplicates still get their results.
     """

@@ -88,7 +88,7 @@ class Proposer(Protocol):
 
     @property
     def tip(self) -> ChainTip:
-        """The chain tip after the last log entry."""
+        """The sequence number, earliest timestamp and rules version for the next block."""
 
     def propose(self, block: bytes, tip: ChainTip) -> tuple[int, int]:
         """Appends a block to the leader's log and returns its term and index."""
@@ -211,7 +211,9 @@ class Pipeline:
             self._wake.clear()  # cleared last: it also signals that a batch is being verified
 
     def _can_use_fast_path(self, connection: str) -> bool:
-        """Returns whether a message may take the fast path: known sender and no other load."""
+        """Returns whether a message may take the fast path: its connection has sent valid
+        signatures before, and there is no other load.
+        """
         if self._wake.is_set() or self._group_commit.expects_more_messages or not self.idle:
             return False
         return self.proposer.may_propose and self.connections.standing(connection) is Standing.KNOWN
@@ -234,7 +236,8 @@ class Pipeline:
         return self._group_commit.is_awaited and self._waiting.size_bytes < UNVERIFIED_BYTES
 
     def _next_batch(self) -> tuple[Standing, list[Submission]]:
-        """Returns the next verification batch, from connections of the same reputation.
+        """Returns the next messages to verify together, all from connections with the same record
+        of valid or invalid signatures.
 
         Small messages from new connections share a batch. A large one, or any message from a
         suspect connection, is verified alone.
@@ -300,12 +303,12 @@ class Pipeline:
             submission.reply.set_result(refuse_stranger(found.admission.codes(0), found.bad))
 
     def _verified(self, submission: Submission, admission: Admission, position: int) -> None:
-        """Queues a verified message for ordering, unless it was rejected."""
+        """Queues a verified message for inclusion in a block, unless it was rejected."""
         if self._is_ready(submission, admission, position):
             self._ready.push(submission.payer, submission, submission.weight_bytes)
 
     def _is_ready(self, submission: Submission, admission: Admission, position: int) -> bool:
-        """Returns whether a verified message should be ordered; otherwise responds to it."""
+        """Returns whether a verified message should go into a block. If not, responds to it."""
         submission.storage_full = bool(submission.connection) and self.storage_full()
         find_payer(submission, admission, position, self.budget)
         ordered = admission.ok_count(position)
@@ -360,7 +363,9 @@ class Pipeline:
         return None if has_room else Code.OVERLOADED
 
     def _is_slow_for(self, admission: Admission, position: int) -> bool:
-        """Returns whether an id was rejected only because this node's clock is behind."""
+        """Returns whether an id's timestamp was rejected only because this node's clock is
+        behind.
+        """
         number = admission.codes(position)[0::2].find(Code.ID_IN_FUTURE)
         if number < 0:
             return False
@@ -370,7 +375,7 @@ class Pipeline:
     # -- ordering --------------------------------------------------------------------------------
 
     def _order(self) -> None:
-        """Proposes blocks from the verified messages, as far as the window allows."""
+        """Proposes blocks from the verified messages, up to the limit on uncommitted entries."""
         while self._ready and self._leading and self.proposer.may_propose:
             if self._ready.size_bytes >= BULK_BLOCK_BYTES:
                 most = BULK_ENTRIES_IN_FLIGHT
@@ -382,7 +387,7 @@ class Pipeline:
                 return
 
     def _complete(self) -> None:
-        """Resumes verification or ordering when the group-commit wait ends."""
+        """Resumes verifying messages or proposing blocks when the group-commit wait ends."""
         if self._waiting:
             self._wake.set()
         else:
@@ -418,7 +423,7 @@ class Pipeline:
         return version > 0 and version == self.proposer.tip.rules_version + 1
 
     def _propose(self, group: list[Submission]) -> bool:
-        """Builds and proposes a block, and returns whether ordering can continue."""
+        """Builds and proposes a block, and returns whether more blocks can be proposed."""
         if not group:
             return True
         started_s = self._loop.time()
@@ -502,7 +507,9 @@ class Pipeline:
         self.metrics.answer.observe(self._loop.time() - proposed.proposed_s)
 
     def leadership_changed(self, *, leading: bool) -> None:
-        """Starts ordering, or fails all pending submissions if leadership was lost."""
+        """Starts proposing blocks on becoming leader, or fails all pending submissions on losing
+        leadership.
+        """
         self._leading = leading
         if leading:
             self._order()

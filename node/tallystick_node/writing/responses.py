@@ -52,7 +52,9 @@ class Original:
 
 class Lookups(Protocol):
     async def by_sequence(self, first_sequences: Sequence[int]) -> Mapping[int, Original]:
-        """Returns the original results for these first sequence numbers, where available."""
+        """Returns the original results of the envelopes that start at these sequence numbers, where
+        available.
+        """
 
     async def by_header(self, envelopes: Sequence[bytes]) -> Sequence[Original | Code]:
         """Returns each expired envelope's original result, or a rejection code.
@@ -64,7 +66,7 @@ class Lookups(Protocol):
 
 @dataclass(slots=True)
 class Share:
-    """One message's slice of an applied block. Empty if none of it was ordered.
+    """One message's part of an applied block. Empty if none of its envelopes is in the block.
 
     Attributes:
         outcomes: 32 bytes per ordered envelope.
@@ -148,7 +150,7 @@ async def answer_mixed(
 
 
 class _Ordered:
-    """A cursor over the outcomes and results of a message's ordered envelopes."""
+    """A cursor over the outcomes and results of a message's envelopes that entered the log."""
 
     def __init__(self, share: Share, record_counts: memoryview) -> None:
         self._share = share
@@ -157,7 +159,7 @@ class _Ordered:
         self._record = 0
 
     def take(self, start: int, end: int) -> Iterator[_Now | _Before]:
-        """Yields the response parts for the ordered envelopes numbered [start, end)."""
+        """Yields the response parts for envelopes [start, end) among those that entered the log."""
         count = end - start
         at = self._envelope * OUTCOME.size
         outcomes = self._share.outcomes[at : at + count * OUTCOME.size]
@@ -186,7 +188,9 @@ class _Ordered:
 
 
 def _refused_for_key(admission: Admission, position: int, numbers: range) -> Iterator[_Now]:
-    """Yields responses, as if ordered, for envelopes whose key is revoked or expired."""
+    """Yields responses for envelopes whose key is revoked or expired, in the same form as if they
+    had entered the log.
+    """
     counts = memoryview(admission.record_counts(position)).cast("I")
     for number in numbers:
         outcome = OUTCOME.pack(Code.OK, 0, counts[number], 0, 0, 0)
@@ -218,7 +222,7 @@ def _duplicate_outcome(original: Original) -> bytes:
 
 
 def count_envelopes(message: bytes) -> int:
-    """Counts a message's envelopes as the core does: a malformed tail counts as one."""
+    """Counts a message's envelopes as the Rust core does: malformed trailing bytes count as one."""
     offset = count = 0
     while offset < len(message):
         count += 1

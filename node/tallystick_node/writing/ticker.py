@@ -60,7 +60,9 @@ class Ticker:
                 await self.pipeline.submit(self.envelope(self.clock_ns()))
 
     def due(self, now_ns: int) -> bool:
-        """Returns whether log time must advance for an expiry or an undecided envelope."""
+        """Returns whether log time must advance, either to process an expiry or to establish that
+        an envelope can no longer be executed.
+        """
         status = self.kernel.status()
         log_time_ns = status.min_next_timestamp_ns
         undecided_ns = max(self.pipeline.latest_valid_until_ns, self._inherited_until_ns)

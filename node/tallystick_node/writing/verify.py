@@ -50,7 +50,8 @@ class Verifier:
         entropy: Callable[[int], bytes],
         fast_path_threads: int = 1,
     ) -> None:
-        """Uses up to `threads` per batch in the core, or `fast_path_threads` in `check_fast_path`.
+        """Creates a verifier that uses up to `threads` threads per batch, or `fast_path_threads` in
+        `check_fast_path`.
 
         `entropy` must be unpredictable. An attacker who could predict the batch coefficients could
         make invalid signatures cancel out.
@@ -76,7 +77,7 @@ class Verifier:
         return await loop.run_in_executor(self._executor, self.check, messages, now_ns)
 
     async def check_fast_path(self, messages: list[bytes], now_ns: int) -> Admission:
-        """Fast path: like `check`, on the event loop unless the messages register keys.
+        """Admits and verifies messages like `check`, on the event loop unless they register keys.
 
         Key registrations take twenty times as long as payments, and can be resent at no cost.
         """
@@ -89,7 +90,9 @@ class Verifier:
         return admission
 
     def check_stranger(self, message: bytes, now_ns: int) -> UnknownSigner:
-        """Checks a new connection's message, stopping early if a sample is all invalid."""
+        """Checks a new connection's message, stopping early if all sampled signatures are
+        invalid.
+        """
         admission = self._kernel.admit([message], now_ns)
         codes = memoryview(admission.codes(0)).cast("H")
         if admission.ok_count(0) > 2 * NEW_CONNECTION_SAMPLE:

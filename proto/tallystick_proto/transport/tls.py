@@ -52,7 +52,7 @@ class SecureTransport(asyncio.Protocol):
         server_hostname: str | None,
         handshakes: Executor | None,
     ) -> None:
-        """Call `shake_hands` once the TCP connection is made.
+        """Creates the transport. Call `shake_hands` once the TCP connection is made.
 
         `above` is the application protocol. `server_hostname` is None on the server side. Without
         `handshakes`, the handshake runs on the event loop.
@@ -234,7 +234,9 @@ class SecureTransport(asyncio.Protocol):
             self.abort()
 
     def _read_soon(self) -> None:
-        """Defers decryption to the next loop iteration, and pauses the socket until done."""
+        """Defers decryption to the next event loop iteration, and pauses the socket until it is
+        done.
+        """
         if not self._is_read_due:
             self._is_read_due = True
             self._stop_listening()

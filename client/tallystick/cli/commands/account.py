@@ -57,7 +57,7 @@ def open_account(
 
 
 def _open(profile: Path | None, key: Path | None, unit: str, name: str) -> dict[str, Any]:
-    """Opens one account for the key's principal and returns its JSON report."""
+    """Opens one account for the signer's principal and returns the result as JSON data."""
     if name:
         require_name(name)
     with session(profile, key, sends=True) as opened:

@@ -267,7 +267,7 @@ def list_cards(
 
 
 def _is_end(opened: Session, row: CardRow) -> bool:
-    """Returns whether the card exists only to withdraw the card it supersedes."""
+    """Returns whether a rate card exists only to withdraw an earlier rate card."""
     listed = (
         opened.client.cards.read(row.card) if row.line_count == 1 and any(row.supersedes) else None
     )

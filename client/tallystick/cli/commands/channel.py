@@ -268,7 +268,9 @@ def close(options: Options, channel: _Channel) -> None:
 
 @app.command()
 def show(options: Options, channel: _Channel) -> None:
-    """Show a channel's key, accounts and remaining deposit, as its payer or payee."""
+    """Show a channel's key, accounts and remaining deposit. Requires the payer's or the payee's
+    key.
+    """
     channel_id = _channel_id(channel)
     with options.session(owner=_side_of(channel_id)) as opened:
         (row,) = opened.client.channels.get([channel_id])
@@ -298,7 +300,7 @@ def _key_path(directory: Path, channel: str) -> Path:
 
 
 def _keep_key(directory: Path, note: str, key_of: str) -> tuple[KeyFile, Path]:
-    """Saves a new or reused channel key under a temporary file name."""
+    """Saves a channel's voucher-signing key, new or reused, under a temporary file name."""
     held = new_key_file(os.urandom(SEED_BYTES), note)
     if key_of:
         earlier = _key_path(directory, _channel_id(key_of).hex())
@@ -310,7 +312,9 @@ def _keep_key(directory: Path, note: str, key_of: str) -> tuple[KeyFile, Path]:
 
 
 def _key_note(unit: UnitId | None) -> str:
-    """Returns a key name that records the channel's unit, for offline use by `voucher`."""
+    """Returns a name for the channel's key that includes the unit, so that `tallystick channel
+    voucher` can work offline.
+    """
     return "channel" if unit is None else f"channel in unit {unit.hex()}"
 
 
@@ -320,7 +324,7 @@ def _noted_unit(held: KeyFile) -> UnitId | None:
 
 
 def _unit_of(opened: Session, channel: ChannelId, words: Sequence[str]) -> UnitId | None:
-    """Looks up the channel's unit, or returns None if no local key can read it.
+    """Looks up the channel's unit, or returns None if no local key can read the channel.
 
     Raises:
         InvalidArgument: The unit is unknown and the amount is not in minor units.
@@ -341,7 +345,9 @@ def _unit_of(opened: Session, channel: ChannelId, words: Sequence[str]) -> UnitI
 
 
 def _side_of(channel: ChannelId, *, of_payer: bool | None = None) -> Owns:
-    """Returns a predicate for keys of the channel's payer, payee or (if None) either."""
+    """Returns a predicate that matches keys of the channel's payer or payee, or of either if
+    `of_payer` is None.
+    """
     return side_of(
         lambda opened, signer: opened.client.channels.get([channel], signer=signer)[0],
         of_payer=of_payer,

@@ -33,7 +33,8 @@ def checkpoint(
     profile: ProfileOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Save a signed checkpoint to FILE and verify that it extends the previous one.
+    """Save a signed checkpoint to FILE, and verify that the log has only grown since the previous
+    checkpoint.
 
     If the log does not contain the previous checkpoint, the command exits with code 1, leaves FILE
     unchanged and saves both checkpoints next to it as evidence. If the cause is that the operators
@@ -125,7 +126,9 @@ def _save_restore_evidence(file: Path, error: LedgerRestored, note: Note) -> Com
 
 
 def _evidence(file: Path, error: LedgerForked) -> CommandFailed:
-    """Saves the two conflicting checkpoints of a fork and returns the error to raise."""
+    """Saves two conflicting checkpoints as evidence of a forked log, and returns the error to
+    raise.
+    """
     paths = [file.with_name(f"{file.name}.fork-{number}") for number in (1, 2)]
     for path, note in zip(paths, error.notes, strict=True):
         write_text(path, note)

@@ -111,7 +111,7 @@ def _side_of(claim: ClaimId, *, of_payer: bool) -> Owns:
 
 
 def _written(opened: Session, row: ClaimRow, steps: int) -> str:
-    """Formats an amount in the claim's unit, using whichever account is readable."""
+    """Formats an amount in the claim's unit, read from the payer's or the payee's account."""
     is_payers = opened.row_of(row.payer_account) is not None
     return opened.written_for(steps, row.payer_account if is_payers else row.payee_account)
 

@@ -160,7 +160,7 @@ def _priced_again(
     usage: str,
     options: tuple[str, str, str, str],
 ) -> _Repriced:
-    """Prices the corrected usage, by default with the original card and model.
+    """Prices a charge's corrected usage, by default with the original rate card and model.
 
     Raises:
         InvalidArgument: The original pricing is unavailable, or the model is not on the card.
@@ -302,7 +302,8 @@ def _side_of(cited: int, *, of_payee: bool) -> Owns:
 def _amount(
     opened: Session, cited: int, words: Sequence[str], *, of_payee: bool
 ) -> tuple[int, AccountId | None]:
-    """Parses an amount in the cited record's unit; returns it and a readable account.
+    """Parses an amount in the unit of the payment being corrected. Returns the amount and the
+    signer's account in that payment.
 
     The account is the signer's side of the payment. If that is the wrong side for the command, the
     unit is still correct and the ledger rejects the record.

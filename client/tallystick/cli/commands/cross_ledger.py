@@ -1,4 +1,4 @@
-"""Cross-ledger payments: `transfer` to a remote payee, and `outcome`."""
+"""Cross-ledger payments: the `transfer` command for a remote payee, and the `outcome` command."""
 
 import sys
 from collections.abc import Iterator, Sequence
@@ -223,7 +223,8 @@ def _offer(opened: Session, account: AccountId, payee: Introduction, route: Rout
 
 
 def _has_misleading_symbol(opened: Session, payee: Introduction, route: Route) -> bool:
-    """Returns whether both units share a symbol but the rate is worse than 1:1.
+    """Returns whether the payer's and payee's units have the same symbol but the exchange rate is
+    worse than 1:1.
 
     This can mislead the payer, because the payee chooses the symbol and decimals in its
     introduction.
@@ -242,7 +243,7 @@ def _span(seconds: float) -> str:
 
 
 def _confirm(options: Options, opened: Session, offer: Report) -> None:
-    """Prints the offer and, in an interactive session, asks for confirmation.
+    """Prints the relayer's offer and, in an interactive session, asks for confirmation.
 
     Raises `typer.Abort` if the user declines.
     """

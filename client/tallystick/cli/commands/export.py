@@ -109,7 +109,8 @@ def export(
     ] = False,
     rebuild: RebuildOption = False,
 ) -> None:
-    """Export account postings and usage as CSV, Parquet, FOCUS or invoice files.
+    """Export an account's balance changes and usage as CSV, Parquet, FOCUS (FinOps) or invoice
+    files.
 
     Writes postings.csv, unit=U/date=D/ACCOUNT.parquet, focus-1.2.csv or invoice.csv. The usage
     behind the charges goes to usage.csv, or to Parquet partitions in _usage.
@@ -150,7 +151,9 @@ class _Job:
     overwrite: bool = field(kw_only=True)
 
     def write(self, kind: Format, service: str, *, is_daily: bool) -> tuple[int, int]:
-        """Writes the export files and returns the numbers of main rows and usage rows."""
+        """Writes the export files, and returns the row counts of the main export and of the usage
+        export.
+        """
         exported = list(self._exported())
         grants = names_of_grants(self.opened, self.kept, self.accounts)
         names = _names(self.opened, grants)

@@ -1,4 +1,6 @@
-"""The `grant`, `list` and `relation` commands for sponsored usage."""
+"""The `grant`, `list` and `relation` commands, with which a sponsor pays for other principals'
+usage.
+"""
 
 import time
 from collections.abc import Iterator
@@ -139,7 +141,7 @@ def make(
 def _set_aside(
     opened: Session, pool: AccountId, grantee: PrincipalId, amounts: tuple[int, int]
 ) -> str:
-    """Describes a new grant's amount, pool account, grantee and cap.
+    """Describes a new grant's amount, funding account, recipient and cap per charge.
 
     `amounts` is the grant's amount and its per-charge cap (0 for no cap).
     """
@@ -151,7 +153,7 @@ def _set_aside(
 
 @grant_app.command("claw-back")
 def claw_back(options: Options, grant: _Grant) -> None:
-    """End a grant early and return its unspent funds to the pool account.
+    """End a grant early and return its unspent funds to the account that funded it.
 
     Funds needed by open holds stay reserved. Requires the sponsor's or the grantee's key.
     """
@@ -239,7 +241,8 @@ def report(
     ] = None,
     rebuild: RebuildOption = False,
 ) -> None:
-    """Report whom a sponsor's grants paid, and any funds passed back to grantees.
+    """Report which providers a sponsor's grants paid, and what those providers paid back to the
+    grants' recipients.
 
     Requires the sponsor's key or an AUDIT key. Only AUDIT keys can see payments from providers to
     grantees. Exits with code 1 if the figures do not reconcile.
@@ -350,7 +353,9 @@ def make_list(
         typer.Argument(help="List members: IDs of registered names, or principals by name or ID."),
     ],
 ) -> None:
-    """Create a permanent list of 1 to 256 providers, models or regions for grants."""
+    """Create a permanent list of 1 to 256 providers, models or regions, to restrict what a grant
+    pays for.
+    """
     with options.session(sends=True) as opened:
         members = [opened.book.principal(text) for text in ids]
         created = opened.client.grants.make_list(members)

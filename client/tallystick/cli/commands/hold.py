@@ -102,7 +102,9 @@ class _Bound:
         )
 
     def by_quote(self, quote: Quote) -> records.CardTerms:
-        """Builds the terms from a quote. Model, tiers and regions must be given as IDs."""
+        """Builds a hold's pricing terms from a quote. Model, tiers and regions must be given as
+        IDs.
+        """
         return quote.terms(
             NameId(id_of("model", self.model)),
             tiers=[NameId(id_of("tier", each)) for each in self.tiers],
@@ -277,7 +279,7 @@ def extend(
         ),
     ] = False,
 ) -> None:
-    """Increase a hold by AMOUNT, extend its expiry, or both, as its payer."""
+    """Increase a hold by AMOUNT, extend its expiry, or both. Requires the payer's key."""
     hold_id = _hold_id(hold)
     with options.session(sends=True, owner=_side_of(hold_id, of_payer=not under_mandate)) as opened:
         row = _row(opened, hold_id)
@@ -325,7 +327,7 @@ def capture(
     ] = False,
     delivered: _Delivered = 0,
 ) -> None:
-    """Charge a hold for the cumulative total so far, including earlier captures.
+    """Charge a hold. Give the total cost so far, including earlier captures.
 
     Requires the payee's key. For an unpriced hold, pass AMOUNT. For a hold with a rate card, pass
     --usage or --answer, and the card determines the cost. For a hold with a quote, pass AMOUNT and
@@ -375,7 +377,9 @@ def capture(
 
 @dataclass(frozen=True, slots=True)
 class _Charged:
-    """The state of a hold after a capture, with the total charged and claimed."""
+    """A hold's state after a capture, with the total charged and the amount left owing as a
+    claim.
+    """
 
     row: HoldRow
     total: int
@@ -383,7 +387,9 @@ class _Charged:
 
     @classmethod
     def of(cls, opened: Session, before: HoldRow, billed: int) -> "_Charged":
-        """Reads the hold after a capture, falling back to `billed` if it is unavailable."""
+        """Reads a hold's state after a capture, or uses the amount `billed` if the hold cannot be
+        read.
+        """
         row = _row_after(opened, before.hold)
         if row is None:
             return cls(replace(before, captured=Amount(min(billed, before.maximum))), billed, 0)
@@ -482,7 +488,7 @@ def list_holds(
 
 
 def _destinations(opened: Session, rows: list[HoldRow]) -> dict[HoldId, records.Destination]:
-    """Returns the destinations of those holds that fund cross-ledger payments.
+    """Returns the destination of each given hold that funds a cross-ledger payment.
 
     Nodes that run an older release report no destinations.
     """

@@ -241,7 +241,7 @@ def delegate(
         ),
     ] = "",
 ) -> None:
-    """Place a SPEND key under a parent key, so that its spending counts for both.
+    """Place a SPEND key under a parent key, so that its spending counts towards both keys' limits.
 
     Requires an OWNER key.
     """
@@ -287,7 +287,7 @@ def recover(
     ] = MIN_RECOVERY_NS / _NS_PER_DAY,
     key_file: _KeyFile = None,
 ) -> None:
-    """Start key recovery: announce a new OWNER key that will replace all others.
+    """Start key recovery: announce a new OWNER key that will replace all other OWNER keys.
 
     Requires a RECOVERY key.
     """
@@ -370,7 +370,7 @@ def _state(row: KeyRow) -> str:
 
 
 def _owner_of(which: str) -> Owns:
-    """Returns a predicate that matches keys of the same principal as key `which`."""
+    """Returns a predicate that matches signers whose principal owns the key `which`."""
     return lambda opened, signer: keyring.principal_of(opened.directory, which) == signer.principal
 
 

@@ -105,7 +105,9 @@ def list_limits(
         str, typer.Option(help="Principal whose limits to list, by name or ID. Default: your own.")
     ] = "",
 ) -> None:
-    """List the spending limits of a principal, its keys and accounts, with usage."""
+    """List the spending limits of a principal and its keys and accounts, and how much of each is
+    used.
+    """
     now_ns = time.time_ns()
     with options.session() as opened:
         whose = opened.book.principal(principal) if principal else None
@@ -148,7 +150,9 @@ def _zone_names(opened: Session, rows: Sequence[LimitRow]) -> dict[ZoneId, str]:
 
 
 def _owner(of_key: str, of_account: str, of_principal: str) -> str | Owns:
-    """Returns the selector for the signing key that owns the limit's target."""
+    """Returns the selector for a signing key of the principal that owns the limited key or
+    account.
+    """
 
     def owns(opened: Session, signer: Signer) -> bool:
         if of_key:

@@ -94,7 +94,9 @@ def market(
 
 
 def _with_known_split(listing: Listing, reading: Reading) -> Listing:
-    """Marks offers as unpriced if their price depends on a null count in the response."""
+    """Marks offers as unpriced if their price depends on a token count that is null in the
+    provider's response.
+    """
     offers = [_checked(offer, reading) for offer in listing.offers]
     return Listing(tuple(sorted(offers, key=lambda offer: offer.amount is None)))
 

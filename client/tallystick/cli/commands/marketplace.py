@@ -28,7 +28,7 @@ def set_up(
         typer.Argument(help=f"Marketplace plan file. Default: {PLAN_FILE} next to the profile."),
     ] = None,
 ) -> None:
-    """Create the principals, keys, units, accounts, budgets and names in a plan file.
+    """Create the principals, keys, units, accounts, budgets and names that a plan file lists.
 
     Requires an operator key. The command creates only what is missing, so you can rerun it after a
     failure or after extending the plan.
@@ -50,7 +50,8 @@ def set_up(
 
 
 def carry_out(opened: Session, plan: Plan, path: Path) -> SetUp:
-    """Creates the missing parts of a plan and saves them to the address book.
+    """Creates the objects of a marketplace plan that do not exist yet, and adds them to the address
+    book.
 
     Args:
         opened: A session that signs as an operator.

@@ -46,7 +46,8 @@ def take(
     profile: ProfileOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Import a members file, to reconnect after all known nodes have left the cluster.
+    """Import a members file, so that the client can reconnect after all the nodes it knows have
+    left the cluster.
 
     A profile that is used regularly tracks membership changes automatically.
     """

@@ -59,7 +59,7 @@ def join(
     ],
     maximum: AmountArgument,
 ) -> None:
-    """Join netting with an account that you own, or change its maximum debt."""
+    """Join netting with an account that you own, or change the account's maximum debt."""
     with options.session(sends=True, owner=account) as opened:
         member, settles = opened.book.account(account), opened.book.account(settlement)
         parsed = opened.amount(maximum, member)
@@ -77,7 +77,7 @@ def join(
 
 @app.command()
 def close(options: Options, unit: _Unit) -> None:
-    """Close the current netting window and open the next one.
+    """Close the current netting window (settlement period) and open the next one.
 
     Requires the netting operator's key.
     """
@@ -111,7 +111,7 @@ def settle(options: Options, unit: _Unit) -> None:
 
 @app.command()
 def fail(options: Options, unit: _Unit, account: _Account) -> None:
-    """Exclude a member that cannot pay from settlement. Its debts roll over.
+    """Settle without a netting member that cannot pay, and carry its debts over to the next window.
 
     Requires the netting operator's key.
     """
@@ -167,7 +167,9 @@ def show(
 
 
 def _settle_naming_blocker(opened: Session, unit: str, state: NettingState) -> Receipt:
-    """Settles the closed window, naming the responsible member if that fails."""
+    """Settles the closed netting window. On failure, the error names the member that blocks
+    settlement.
+    """
     try:
         return opened.client.netting.settle_window(state.unit.unit, state)
     except (AccountRefused, FundsRefused) as error:

@@ -192,7 +192,8 @@ def transfer(
 def _amount_of(
     opened: Session, words: Sequence[str], unit: str, account: AccountId
 ) -> tuple[ParsedAmount, UnitId]:
-    """Parses an amount and determines its unit from `unit`, the account or its symbol.
+    """Parses an amount, taking its unit from `unit`, the account, or the symbol in the amount's
+    text.
 
     Raises:
         InvalidArgument: The account's unit is unknown or does not match.

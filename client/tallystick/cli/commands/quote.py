@@ -149,7 +149,7 @@ def exchange(
 
 
 def _name(opened: Session, kind: NameKind, text: str) -> NameId:
-    """Resolves a name or ID to a name ID, preferring the signer's own names.
+    """Resolves a registered name or its ID to the ID, preferring names that the signer registered.
 
     Raises:
         InvalidArgument: The name is not found or is ambiguous.
@@ -176,7 +176,7 @@ def _print(quote: str, data: dict[str, object], said: str, *, as_json: bool) -> 
 
 
 def _of_account(opened: Session, words: Sequence[str], account: AccountId) -> ParsedAmount:
-    """Parses an amount and checks it against the account's unit, if that is known.
+    """Parses an amount and, if the account's unit is known, checks that the amount is in that unit.
 
     The unit comes from the address book, or from the ledger if it is reachable. Otherwise, the
     typed unit is accepted.

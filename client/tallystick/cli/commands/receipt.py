@@ -166,7 +166,7 @@ class _Checked:
 
     @property
     def destination(self) -> Destination | None:
-        """The cross-ledger destination, or None unless the record is a capture with one."""
+        """The destination if the record captures a cross-ledger hold, or else None."""
         with suppress(LedgerError):
             if isinstance(record := decode(self.receipt.record), Capture):
                 return record.destination
@@ -275,7 +275,8 @@ def _require_not_discarded(receipt: SignedReceipt, file: Path, genesis: Genesis)
 
 
 def _read(file: Path) -> tuple[SignedReceipt, str]:
-    """Parses a receipt file and returns the receipt and its ledger's origin.
+    """Parses a receipt file, and returns the receipt and the origin string that identifies its
+    ledger.
 
     Does not verify the receipt.
 

@@ -33,7 +33,7 @@ def rows(
         str, typer.Option(help="For the `account` table: list all accounts in this unit.")
     ] = "",
 ) -> None:
-    """List the raw rows of a ledger state table, with IDs and amounts in minor units.
+    """List the raw rows of a ledger state table. Shows raw IDs, and amounts in minor units.
 
     A unit's issuer can list all accounts in the unit, but cannot see other owners' balances.
     """

@@ -88,7 +88,7 @@ def show(
 
 
 def _account_view(opened: Session, sequence: int, *, is_raw: bool) -> Report | None:
-    """Reports how another principal's record affected the signer's account, if at all."""
+    """Reports how a record signed by another principal affected the signer's account, if it did."""
     found = find_own_record(opened, sequence)
     if found is None:
         return None

@@ -192,7 +192,7 @@ def _ask(opened: Session, address: str, limit: int, wanted: dict[str, Any]) -> _
 def _report(
     opened: Session, trails: Sequence[_Trail], limit: int, period: Period, *, oldest: bool
 ) -> Report:
-    """Merges the nodes' audit logs by time into one report.
+    """Merges the nodes' audit logs into one report, ordered by time.
 
     Raises:
         TallystickError: No node responded.

@@ -29,14 +29,17 @@ _LINE: Final = re.compile(
 )
 
 Subject = frozenset[int]
-"""The subject of an approval: a set of lost nodes, or empty for the version."""
+"""What an operator approves: a set of permanently lost nodes to skip, or the empty set for the new
+rules version itself.
+"""
 VERSION: Final = Subject()
 
 
 def collect(
     path: Path, approvals: Mapping[Subject, Approval], genesis: Genesis, version: int
 ) -> dict[Subject, list[Approval]]:
-    """Adds approvals to the file and returns all approvals of the same subjects.
+    """Adds operators' approvals to the file, and returns all its approvals of the same rules
+    version or lost nodes.
 
     Creates the file if it is missing. Each operator appears at most once per subject.
 

@@ -21,7 +21,7 @@ _SUBMIT_DELAY_S: Final = 10.0
 
 
 def notice(seconds: float) -> float:
-    """Validates a notice period and pads it to allow for network delay.
+    """Validates the notice period before a rate card takes effect, and adds time for network delay.
 
     Raises:
         InvalidArgument: The notice period is shorter than the ledger's minimum.

@@ -58,7 +58,9 @@ class Bills:
                 self._holds[each.hold] = each.card, each.model, row.created_at_ns
 
     def learn_from_history(self, account: AccountId, entries: Sequence[HistoryRecord]) -> None:
-        """Like `learn`, but looks up pruned holds in one page of the account's history."""
+        """Caches the pricing terms of captured holds, searching one page of account history for
+        holds no longer in the ledger's state.
+        """
         records = [(entry, readable_record(entry)) for entry in entries if entry.ok]
         self.learn(record for _, record in records)
         missing = {

@@ -1,4 +1,4 @@
-"""Finds earlier records, such as the payment that a refund cites.
+"""Finds earlier records, such as the payment that a refund refers to.
 
 A correction cites a record only by sequence number, and its amount is in that record's unit. A
 payee cannot read the payer's envelope, but the record appears in the payee account's history, so
@@ -30,7 +30,8 @@ _MAX_SEARCHED_RECORDS: Final = 20_000
 def cited_account(
     opened: Session, sequence: int, *, of_payee: bool, signer: Signer | None = None
 ) -> AccountId | None:
-    """Returns the signer's payer or payee account in a cited record, or None.
+    """Returns the signer's account, as payer or payee, in the earlier record that a correction
+    refers to, or None.
 
     Searches the accounts in the address book, reading with `signer` or else the client's key.
 
@@ -90,7 +91,7 @@ def find_own_record(opened: Session, sequence: int) -> tuple[AccountId, HistoryR
 def find_earlier_use(
     opened: Session, refused: Record, accounts: Sequence[AccountId]
 ) -> HistoryRecord | None:
-    """Finds the earlier record that used the idempotency key of `refused`.
+    """Finds the earlier record that used the same idempotency key as the rejected record.
 
     `refused` is a record that was rejected with REFERENCE_USED. `accounts` are searched before the
     signer's other accounts.

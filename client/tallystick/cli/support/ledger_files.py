@@ -22,7 +22,7 @@ def files_of(
     paths: Iterable[Path] | None,
     origin_in: Callable[[Path], str],
 ) -> list[Path]:
-    """Returns `paths` without the files that belong to another ledger in `among`.
+    """Returns `paths`, excluding files that belong to one of the other ledgers in `among`.
 
     Corrupt or unrelated files are kept, so that their parser reports them. `origin_in` reads a
     file's ledger origin: see `checkpoints.origin_of`.
@@ -54,7 +54,9 @@ def history_of(
 
 
 def origin_in_restored(path: Path) -> str:
-    """Returns the ledger origin in a restore decision file, or "" if it is empty."""
+    """Returns the origin string that identifies the ledger in a restore decision file, or "" if the
+    file is empty.
+    """
     notes = restore.parse_all(read_text(path))
     return restore.Restoration.parse(notes[0].text).origin if notes else ""
 

@@ -1,4 +1,4 @@
-"""The options that most commands share, and the session they open.
+"""The options that most commands share, and the session (client and address book) built from them.
 
 A command gets these options by declaring `options: Options` as its first parameter, which
 `command_table.load` expands for typer. Without `--key`, `session` uses the account owner's key if
@@ -142,7 +142,9 @@ class Options:
         self.report({**shown, "receipt": receipt_data(receipt)}, done, facts)
 
     def posted(self, receipt: Receipt, did: str, **data: object) -> None:
-        """Like `signed`, but also prints the sequence number and envelope ID."""
+        """Prints the result of a signed request, with its receipt, sequence number and envelope
+        ID.
+        """
         found = [("envelope", receipt.envelope_id.hex())]
         self.signed(receipt, f"{did}; sequence number {receipt.sequence}.", found, **data)
 
@@ -220,7 +222,7 @@ def receipt_data(receipt: Receipt) -> dict[str, object]:
 
 
 def once_signed(missing: int, done: str) -> str:
-    """Returns `done`, or a notice if `missing` operator signatures are still needed."""
+    """Returns the success message `done`, or a notice that `missing` more operators must sign."""
     if not missing:
         return done
     operators = f"{counted(missing, 'more operator')} {'has' if missing == 1 else 'have'}"
@@ -239,7 +241,9 @@ def _open(profile: Path | None, key: Path | None) -> Client:
 
 
 def _owners_key(opened: Session, owner: str | Owns, *, sends: bool) -> Signer | None:
-    """Returns the owner's local key, or None if the default key should be used."""
+    """Returns the local key of the principal that owns the command's target, or None to use the
+    default key.
+    """
     if isinstance(owner, str):
         account = opened.book.account(owner)
         if not sends and opened.row_of(account) is not None:
@@ -273,7 +277,9 @@ def _signer_from_ledger(profile: Path | None, key: Path | None) -> Signer | None
 
 
 def _principal_of(client: Client) -> PrincipalId | None:
-    """Finds the key's principal by making a forbidden read and parsing the error."""
+    """Finds a key's principal by sending a read that the node denies, because the error names the
+    principal.
+    """
     try:
         client.get_envelope(EnvelopeId(NO_ID), deadline_s=_ANSWER_WITHIN_S)
     except AccessDenied as error:

@@ -121,7 +121,9 @@ class Report:
 
 
 def _say(text: str, indent: int = 0) -> None:
-    """Prints escaped text. On a terminal, wraps between words so no number is split."""
+    """Prints text with control characters escaped. On a terminal, wraps only between words, so that
+    no number is split.
+    """
     text = for_terminal(text)
     if sys.stdout.isatty():
         width = shutil.get_terminal_size().columns

@@ -184,7 +184,8 @@ def texts_of(opened: Session, names: Iterable[bytes]) -> dict[bytes, str]:
 def projection(
     opened: Session, accounts: list[AccountId], *, rebuild: bool
 ) -> Iterator[Projection]:
-    """Opens and locks the local history cache, clearing `accounts` if `rebuild`.
+    """Opens and locks the local cache of account history. If `rebuild` is true, first clears the
+    data of `accounts`.
 
     Commands share the lock. A rebuild takes it exclusively, so that other commands never see a
     partly rebuilt cache.

@@ -36,7 +36,9 @@ class Posted:
     is_alone: bool = True
 
     def moved(self, *causes: Cause, account: AccountId | None = None) -> int:
-        """Sums the effects with the given causes, optionally only debits of `account`."""
+        """Sums the amounts of the effects with the given causes. If `account` is given, counts only
+        its debits.
+        """
         return sum(
             each.amount
             for each in self.effects
@@ -52,7 +54,9 @@ def read_back(client: Client, receipt: Receipt, index: int = 0) -> Posted:
 
 
 def amount_posted(client: Client, receipt: Receipt, sent: int, name: str = "amount") -> int:
-    """Returns the amount that the ledger recorded, or `sent` if it cannot be read."""
+    """Returns the amount that the ledger recorded, or the submitted amount `sent` if the record
+    cannot be read.
+    """
     steps: int = getattr(read_back(client, receipt).record, name, sent)
     return steps
 

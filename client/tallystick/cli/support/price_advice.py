@@ -18,7 +18,7 @@ from tallystick_ledger.config.documents import did_you_mean
 
 @contextmanager
 def advised(book: PriceCatalog, source: str, provider: str, model: str) -> Iterator[None]:
-    """Adds advice to `UnknownModel` and `Unpriced` errors raised in the block.
+    """Adds advice to `UnknownModel` and `Unpriced` errors raised inside the `with` statement.
 
     `source` is the catalog's name as given on the command line.
     """

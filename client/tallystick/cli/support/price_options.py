@@ -127,7 +127,7 @@ def _name(what: str, text: str) -> NameId:
 
 @dataclass(frozen=True, slots=True)
 class ResponseOptions:
-    """The `--null-details-are-none` and `--free` options for reading a provider's response."""
+    """The options for reading a provider's response: `--null-details-are-none` and `--free`."""
 
     nulls_are_none: bool = False
     free: Sequence[str] = ()
@@ -168,7 +168,8 @@ def model_notes(reading: Reading | None, priced: str) -> list[str]:
 
 
 def check_split(reading: Reading | None, priced: Iterable[str]) -> None:
-    """Raises `UsageRefused` if a null count could hide separately priced usage.
+    """Raises `UsageRefused` if a null token count in the response could hide usage that has its own
+    price.
 
     `priced` lists the labels of the meters that have their own price. The error's reason is
     NULL_DETAILS.

@@ -237,7 +237,7 @@ class Phrase:
 
 
 def record_phrase(record: Record | Raw, names: Names, *hints: AccountId) -> Phrase:
-    """Describes a record. `hints` are accounts that help determine its unit."""
+    """Describes a record in words. `hints` are accounts that help determine the record's unit."""
     if isinstance(record, Raw):
         return Phrase(f"record of kind {record.kind:#06x}")
     debit, credit = _sides(record)
@@ -281,7 +281,9 @@ def effect_phrase_to(account: AccountId, effect: Effect, names: Names) -> Phrase
 
 
 def grounds(record: Record | Raw | None, names: Names) -> str:
-    """Formats a record's cited payment, reason, reference and destination."""
+    """Formats why a record was made: the earlier payment it refers to, its reason, reference and
+    destination.
+    """
     return ", ".join((*_plain(record, _GROUNDS), *_abroad(record, names)))
 
 
@@ -303,7 +305,9 @@ def _verb(record: Record, *, is_payee: bool = False) -> str:
 
 
 def said(kind: Kind, *, is_payee: bool = False) -> str:
-    """Returns the verb that describes a record kind to its payer or payee."""
+    """Returns the verb that describes a kind of record from the payer's or the payee's point of
+    view.
+    """
     words = RECORD_TYPES[kind].SAID
     return words["payee" if is_payee and "payee" in words else ""]
 

@@ -33,7 +33,9 @@ def plain_fields(record: object) -> dict[str, Any]:
 
 
 def _fields(values: dict[str, Any]) -> dict[str, Any]:
-    """Converts values to JSON, adding a string copy of fields that can exceed 2^53."""
+    """Converts values to JSON data, adding a string copy of each integer field that can exceed
+    2^53.
+    """
     made: dict[str, Any] = {}
     for name, value in values.items():
         made[name] = _value(value)

@@ -208,14 +208,17 @@ def owner_of(account: AccountId) -> Owns:
 
 
 def issuer_of(unit: str) -> Owns:
-    """Returns a predicate for keys of the issuer of a unit, given by symbol or ID."""
+    """Returns a predicate that matches keys of a unit's issuer. The unit is given by symbol or
+    ID.
+    """
     return lambda opened, signer: owns_account(
         opened, signer, issuance_account(opened.book.unit(unit))
     )
 
 
 def side_of(find: Callable[[Session, Signer], TwoSided | None], *, of_payer: bool | None) -> Owns:
-    """Returns a predicate for keys of a row's payer, payee or (if None) either.
+    """Returns a predicate that matches keys of a row's payer or payee, or of either if `of_payer`
+    is None.
 
     `find` fetches the row with a given key, and returns None if the key cannot see it.
     """
@@ -289,7 +292,7 @@ def _signers(opened: Session) -> Iterator[Signer]:
 
 
 def room_for_keys(opened: Session) -> list[tuple[str, str]]:
-    """Returns a warning if the principal is close to its limit on keys."""
+    """Returns a warning if the principal has almost reached its maximum number of keys."""
     count = len(afterwards(opened.client.keys, ()))
     if count < _MANY_KEYS:
         return []
@@ -313,7 +316,8 @@ def _in_steps(steps: int, unit: UnitId | None) -> str:
 
 
 def _confirm_minor_units(steps: int, unit: UnitId | None, measure: Measure | None) -> None:
-    """Warns or prompts on a terminal that an amount without a unit is in minor units.
+    """On a terminal, warns that an amount without a unit is in minor units, or asks for
+    confirmation.
 
     Raises `typer.Abort` if the user declines.
     """

@@ -66,7 +66,7 @@ class Sheet:
         return f"closing balance {self._balance(closing.balance, closing.debits_pending)}"
 
     def rows(self, keys: Sequence[str], *, with_usage: bool) -> Iterator[tuple[str, ...]]:
-        """Yields the rows for each breakdown in `keys`, followed by the total.
+        """Yields the statement's rows for each grouping named in `keys`, followed by the total.
 
         The columns are label, count, in, out and on hold. `with_usage` adds quantities by meter.
         """

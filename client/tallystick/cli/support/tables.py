@@ -77,7 +77,9 @@ def column_widths(
 
 
 def _least(cell: str) -> int:
-    """Returns the minimum width of a cell that splits no number, ID or timestamp."""
+    """Returns the narrowest width at which a cell can wrap without splitting a number, ID or
+    timestamp.
+    """
     if _INSTANT.fullmatch(cell):
         return len(cell)
     words = cell.split()

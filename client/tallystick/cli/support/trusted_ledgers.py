@@ -32,7 +32,7 @@ class TrustedLedgers:
     """The ledgers trusted through `--genesis` (`given`), the profile or the address book."""
 
     def __init__(self, genesis: Sequence[Path], profile: Path | None) -> None:
-        """Loads the given genesis files and those that the profile knows.
+        """Loads the given genesis files and those that are known through the profile.
 
         Raises:
             ConfigurationError: A file is invalid, or no ledger is known.
@@ -53,7 +53,8 @@ class TrustedLedgers:
             )
 
     def pick(self, origins: Sequence[tuple[Path, str]]) -> list[Genesis]:
-        """Returns the trusted genesis for each receipt file and origin.
+        """Returns the trusted genesis of each receipt's ledger, identified by the receipt's origin
+        string.
 
         Raises:
             CommandFailed: A receipt's ledger is unknown, or no receipt matches `--genesis`.

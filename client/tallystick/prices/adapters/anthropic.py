@@ -90,7 +90,9 @@ def _writes(usage: Counts) -> dict[Meter, int]:
 
 
 def _on_top(usage: Counts, model: str) -> list[Usage]:
-    """Returns the usage of iterations that are billed in addition to the message."""
+    """Returns the usage of the `iterations` entries that Anthropic bills in addition to the
+    message's own usage.
+    """
     iterations = usage.objects("iterations")
     of_the_message = dict.fromkeys(_ALL, 0)
     on_top = []
@@ -130,7 +132,7 @@ def _refuse_foreign(usage: Counts) -> None:
 
 
 def _refuse_credit(usage: Counts) -> None:
-    """Rejects a response to which a fallback credit was applied.
+    """Rejects a response to which Anthropic applied a `fallback_credit`.
 
     Such a response was billed as if a different model had served all of it.
     """

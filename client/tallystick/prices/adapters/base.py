@@ -68,7 +68,7 @@ class Reading:
 
 
 class Null(Enum):
-    """How to treat a null where a count is expected."""
+    """How to treat a JSON null in a response field that should hold a count."""
 
     REFUSED = "the server knows the count and leaves it out"
     DECLARED = "nothing, according to the caller; noted in `Read.nulls`"
@@ -77,7 +77,8 @@ class Null(Enum):
 
 @dataclass(slots=True)
 class Read:
-    """Tracks which fields of a response have been read, and which are declared free.
+    """Tracks which fields of a response have been read, and which the caller declared free of
+    charge.
 
     All `Counts` of one response share an instance. Paths look like `usage.prompt_tokens`, and in
     `free`, `[]` matches any list index. `nulls` were treated as absent at the caller's request.
@@ -98,7 +99,8 @@ class Read:
 
 @final
 class Counts:
-    """A validating view of one JSON object in a response that records each read.
+    """A view of one JSON object in a response. It validates fields and records which have been
+    read.
 
     Missing and null are distinct: a missing optional count is zero, while a null one is unknown.
     """
@@ -232,7 +234,9 @@ class Counts:
         return ""
 
     def refuse(self, reason: UsageReason, key: str, detail: str = "") -> None:
-        """Raises `UsageRefused` for a field, unless the caller declared it free."""
+        """Raises `UsageRefused` for a field, unless the caller declared the field free of
+        charge.
+        """
         where = self.where(key)
         if not self.read.is_free(where):
             raise UsageRefused(reason, detail or where, where)
@@ -296,6 +300,8 @@ def agreed(*stated: tuple[Counts, str]) -> int:
 
 
 def tier_of(stated: str) -> str:
-    """Maps a service tier to its price list name. Unknown names are lowercased."""
+    """Maps a provider's service tier to its name in price catalogs. Unknown names are
+    lowercased.
+    """
     name = stated.rpartition(".")[2].lower()  # Python enums print as `TrafficType.FLEX`
     return STANDARD if name in _DEFAULT_TIERS else _TIERS.get(name, name)

@@ -112,7 +112,9 @@ def _is_search(action: Counts) -> bool:
 
 
 def _billable_searches(body: Counts, seen: int) -> int:
-    """Returns the provider's own count of billed searches if present, or else `seen`."""
+    """Returns the provider's own count of billed searches if present, or else the number `seen` in
+    the response.
+    """
     billed = body.part("tool_usage").part("web_search").count("num_requests")
     return seen if billed is None else billed
 

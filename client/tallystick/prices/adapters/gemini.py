@@ -88,7 +88,9 @@ def read(body: Counts) -> Reading:
 
 
 def _made(usage: Counts, before: int) -> int:
-    """Returns the output token count, after checking it against the total."""
+    """Returns the output token count, after checking it against the response's total token
+    count.
+    """
     is_said = any(usage.count(key) is not None for key in _MADE)
     made = agreed(*((usage, key) for key in _MADE))
     total = usage.count("totalTokenCount")
@@ -121,7 +123,7 @@ def _by_modality(usage: Counts, key: str, whole: int) -> dict[str, int]:
 
 
 def _cached(usage: Counts, cached: int, prompt_by: dict[str, int]) -> dict[str, int]:
-    """Splits the cached token count by modality.
+    """Splits the cached token count by modality, such as text or audio.
 
     The response must give the breakdown if the prompt has several modalities.
     """

@@ -149,7 +149,9 @@ def _reading(
 
 
 def _details(usage: Counts, usual: str, other: str) -> Counts:
-    """Returns a details object under its standard name or an alternative name."""
+    """Returns a usage object's token details, found under the standard field name or an alternative
+    one.
+    """
     return usage.inner(other if usage.has(other) and not usage.has(usual) else usual)
 
 
@@ -209,7 +211,9 @@ def _written(usage: Counts, details: Counts) -> tuple[int, dict[Meter, int]]:
 
 
 def _refuse_unless_repeated(usage: Counts, key: str, known: int) -> None:
-    """Rejects an Anthropic-style cache count unless it equals the known count."""
+    """Rejects a response whose Anthropic-style cache count differs from the count already read,
+    `known`.
+    """
     repeated = usage.with_nulls_absent().optional(key)
     if repeated and repeated != known:
         raise UsageRefused(UsageReason.FOREIGN_COUNTS, usage.where(key), usage.where(key))
@@ -256,7 +260,7 @@ def _beside(total: int, usage: Counts, reasoning: int) -> int:
 
 
 def _unstated(usage: Counts, used: Usage) -> frozenset[Meter]:
-    """Returns the meters whose usage could be hidden by null fields."""
+    """Returns the meters whose usage is uncertain because a field of the response is null."""
     hidden: set[Meter] = set()
     for where in usage.read.nulls:
         name = where.rpartition(".")[2]

@@ -22,7 +22,8 @@ def tier_in(body: Counts, usage: Counts, *more: tuple[Counts, str]) -> str:
 
 
 def tier_among(*stated: tuple[Counts, str]) -> str:
-    """Returns the service tier in the given fields, which must not conflict.
+    """Returns the service tier that the given fields name. The fields must not name different
+    tiers.
 
     Raises:
         UsageRefused: The fields name two non-default tiers (CONTRADICTS).

@@ -1,4 +1,4 @@
-"""Extracts an API response from a batch result, stream event or span.
+"""Extracts an API response from a batch result, a stream event or an OpenTelemetry span.
 
 The response is found as follows:
 
@@ -57,7 +57,9 @@ def _inside(body: Mapping[str, object]) -> Iterator[tuple[object, bool]]:
 
 
 def _is_batch_result(body: Mapping[str, object], response: Mapping[str, object]) -> bool:
-    """Returns whether `body` is a batch result, as opposed to a similar request log."""
+    """Returns whether `body` is a batch API result, rather than a request log entry that looks
+    similar.
+    """
     if "custom_id" in body:
         return True
     metadata = body.get("metadata")

@@ -1,4 +1,4 @@
-"""The bundled snapshots of public price catalogs.
+"""The copies of public price catalogs that ship with the package.
 
 NOTICE.md lists their sources.
 

@@ -162,7 +162,8 @@ impl State {
         Ok(())
     }
 
-    /// Decodes a hold's pricing terms and removes the hold from `priced`.
+    /// Decodes a hold's pricing terms and removes the hold from `priced`, the list of holds still
+    /// missing terms.
     ///
     /// `priced` lists the holds that still need terms, sorted by ID.
     pub(super) fn decode_terms(&mut self, row: &[u8], priced: &mut Vec<(Id16, bool)>) -> Decoded {
@@ -237,7 +238,7 @@ impl State {
         Ok(())
     }
 
-    /// Checks that a hold that can still be captured has its rate card or quote.
+    /// Checks that a hold's rate card or quote exists, if the hold can still be captured.
     fn require_card_of(&self, hold: Slot, terms: &Terms) -> Decoded {
         let hold = self.holds.get(hold);
         let now_ns = self.min_next_timestamp_ns;

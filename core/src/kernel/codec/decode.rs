@@ -33,7 +33,8 @@ struct Pending {
     lines: Vec<PriceLine>,
     /// Holds that still need a terms row, and whether a quote prices each one.
     priced: Vec<(Id16, bool)>,
-    /// Cited sequence numbers of the disputes that have the `rolled` flag.
+    /// The disputes that were rolled over to a later netting window, by the payment's sequence
+    /// number.
     rolled: BTreeSet<u64>,
 }
 

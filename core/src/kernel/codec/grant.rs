@@ -1,4 +1,5 @@
-//! Row codec for grants, hold shares, lists and relations (format.md section 10).
+//! Row codec for grants, their shares of holds, their allowlists and related-party declarations
+//! (format.md section 10).
 
 use super::row::{require, Decoded};
 use crate::format::limits::{MAX_LIST_IDS, MAX_SHARES, RATIO_UNITS};

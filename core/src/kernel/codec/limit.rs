@@ -1,4 +1,5 @@
-//! Row codec for limits, key lineage, marks and time zones (format.md section 10).
+//! Row codec for spending limits, limit usage by holds, key rotation and delegation, and time zones
+//! (format.md section 10).
 
 use super::row::{require, Decoded};
 use crate::format::limits::MAX_TRANSITIONS;
@@ -13,7 +14,8 @@ use crate::kernel::state::State;
 const NO_KEY: Key32 = [0; 32];
 
 impl LimitKey {
-    /// Checks that the `Held` window is used if and only if the target is a payee.
+    /// Checks that a limit has the window type `Held` (amount on hold) if and only if its target is
+    /// a payee.
     fn checked(self) -> Result<Self, RowError> {
         let of_payee = self.target == LimitTarget::Payee;
         let is_kind = of_payee == (self.window == LimitWindow::Held);
@@ -38,7 +40,7 @@ impl State {
         row.encode()
     }
 
-    /// Encodes a key's rotation and delegation lineage.
+    /// Encodes the row that links a key to the keys that it was rotated or delegated from.
     pub fn line_row(&self, row: &Key) -> [u8; LineRow::BYTES] {
         let key_at = |slot: Slot, other: Key32| match slot {
             Slot::MAX => other,

@@ -49,7 +49,8 @@ impl State {
         row.encode()
     }
 
-    /// Encodes a unit's settled windows, followed by its closed window if it has one.
+    /// Encodes a unit's settled netting windows, followed by the window awaiting settlement, if
+    /// any.
     pub fn window_rows(&self, unit: Id16, row: &Netting) -> Vec<[u8; WindowRow::BYTES]> {
         let settled = row.settled.iter().map(|window| WindowRow {
             unit,
@@ -72,7 +73,8 @@ impl State {
         settled.chain(closed).map(|row| row.encode()).collect()
     }
 
-    /// Encodes the pairwise debts of a unit that `wanted` selects, in key order.
+    /// Encodes the debts between pairs of a unit's accounts, in key order, for the pairs that
+    /// `wanted` selects.
     pub fn pair_rows(
         &self,
         unit: Id16,
@@ -317,7 +319,8 @@ impl State {
         Ok(())
     }
 
-    /// Returns whether each member's debts and dues are within its posted totals.
+    /// Returns whether each netting member owes at most its posted debits and is owed at most its
+    /// posted credits.
     fn do_sums_fit(&self, netting: &Netting) -> bool {
         let closed = netting.closed.as_ref().map(|closed| &closed.pairs);
         netting.members.iter().all(|(&slot, member)| {

@@ -56,7 +56,8 @@ impl State {
             .ok_or_else(|| RowError("row refers to an unknown unit".to_owned()))
     }
 
-    /// Checks that two accounts differ, share a unit and are not issuance or grant accounts.
+    /// Checks that two accounts are distinct, have the same unit, and are neither issuance nor
+    /// grant accounts.
     pub(super) fn require_reservable_pair(&self, payer: Slot, payee: Slot) -> Decoded {
         let (a, b) = (self.accounts.get(payer), self.accounts.get(payee));
         let special = account_flag::ISSUANCE | account_flag::GRANT;

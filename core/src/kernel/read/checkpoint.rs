@@ -28,7 +28,7 @@ use crate::tree::Frontier;
 const MAGIC: &[u8; 4] = b"TSCK";
 const VERSION: u16 = 1;
 const HASH_BYTES: usize = 32;
-/// Size of the snapshot header, up to the Merkle frontier.
+/// Size of the fixed part of the snapshot header, which precedes the Merkle subtree roots.
 const FIXED_BYTES: usize = 56;
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -1,4 +1,4 @@
-//! Kernel methods for collecting and searching account history postings.
+//! Kernel methods that collect and search entries of the account history index.
 
 use crate::format::Id16;
 use crate::history::{Chunk, Search};
@@ -17,7 +17,7 @@ pub struct HistoryGap {
 }
 
 impl Kernel {
-    /// Starts collecting history postings at sequence number `since`.
+    /// Starts collecting history index entries at sequence number `since`.
     ///
     /// `chunk_first` is the start of the chunk that contains `since`. A chunk ends with the first
     /// block that brings it to `chunk_records` records.
@@ -41,7 +41,8 @@ impl Kernel {
         Ok(())
     }
 
-    /// Returns the first sequence number whose postings are still in the kernel.
+    /// Returns the first sequence number whose history index entries are still in the kernel's
+    /// memory.
     pub fn history_first(&self) -> u64 {
         let first = self.state.gather.first_sequence();
         first.unwrap_or(self.state.next_sequence)
@@ -52,7 +53,7 @@ impl Kernel {
         self.state.gather.is_full(self.state.next_sequence)
     }
 
-    /// Removes and returns the postings collected since the last call, if any.
+    /// Removes and returns the history index entries collected since the last call, if any.
     pub fn take_history(&mut self) -> Option<Chunk> {
         self.state.gather.take(self.state.next_sequence)
     }
@@ -67,7 +68,7 @@ impl Kernel {
         self.state.accounts.find(account)
     }
 
-    /// Searches the in-memory postings and returns [`Self::history_first`].
+    /// Searches the history index entries still in memory and returns [`Self::history_first`].
     ///
     /// An oldest-first search finds nothing here until it has covered all earlier records.
     pub fn search_history(&self, search: &mut Search) -> u64 {

@@ -11,11 +11,13 @@ pub struct NettingView {
     pub unit: Vec<u8>,
     pub windows: Vec<u8>,
     pub members: Vec<u8>,
-    /// Net positions in the closed window: account, amount owed, amount due.
+    /// Net positions in the netting window awaiting settlement, as (account, amount it owes, amount
+    /// it is owed).
     pub closed: Vec<u8>,
     pub open: Vec<u8>,
     pub pairs: Vec<u8>,
-    /// Gross and moved totals (`u128`) of the closed window, then of the open window.
+    /// Total debt before and after netting (`u128` each), for the window awaiting settlement and
+    /// then the open window.
     ///
     /// Only visible debts and positions count. Overall totals would reveal other members' payments.
     pub figures: Vec<u8>,
@@ -92,7 +94,8 @@ impl Kernel {
     }
 }
 
-/// Returns the gross and moved totals of the accounts that `is_within` selects.
+/// Returns a window's total debt before and after netting, for the accounts that `is_within`
+/// selects.
 fn window_totals_within(
     pairs: impl Iterator<Item = (Pair, u128)>,
     positions: &[Position],

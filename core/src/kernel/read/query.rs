@@ -32,7 +32,7 @@ pub struct KernelStatus {
     pub channels: usize,
     pub live_ids: usize,
     pub references: usize,
-    /// How long the ledger remembers an idempotency key that is used now.
+    /// Retention period that applies to idempotency keys used from now on.
     pub reference_window_ns: u64,
     pub operator_quorum: usize,
     /// Time of the next hold, grant, channel or key recovery deadline, or 0 if none.

@@ -6,7 +6,7 @@ use crate::kernel::rules::kernel::Kernel;
 
 #[derive(Debug, Clone, Copy, Default)]
 pub struct CardList {
-    /// Include only this principal's drafts. `None` includes all drafts.
+    /// If set, other principals' draft rate cards are excluded. `None` includes all drafts.
     pub drafts_of: Option<Id16>,
     pub owner: Option<Id16>,
     /// Include only cards with price lines for this model.

@@ -37,7 +37,7 @@ pub struct Page {
     pub next: Vec<u8>,
 }
 
-/// The tables that `State::parties` indexes by principal.
+/// The tables whose rows can be listed by principal, through the index `State::parties`.
 const LISTED: [u16; 6] = [
     table::QUOTE,
     table::MANDATE,
@@ -115,7 +115,8 @@ impl Kernel {
         })
     }
 
-    /// Returns a list's keys after `after`, or `None` if the list is unsupported.
+    /// Returns the keys of the rows that `list` selects, starting after `after`. Returns `None` if
+    /// that query is unsupported.
     ///
     /// `after` must have the table's key length. The keys ascend and may stop after `limit`.
     fn list<'a>(&'a self, list: &List, after: &[u8], limit: usize) -> Option<Keys<'a>> {
@@ -242,7 +243,7 @@ impl Kernel {
         Some(page)
     }
 
-    /// Returns the IDs of the objects and principals that give read access to `rows`.
+    /// Returns the IDs of the objects and principals that the read access rules of `rows` refer to.
     pub fn concerned(&self, table: u16, rows: &[u8], limit: usize) -> Vec<Id16> {
         let Some(readers) = READERS.get(usize::from(table)) else {
             return Vec::new();

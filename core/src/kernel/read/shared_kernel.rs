@@ -1,4 +1,4 @@
-//! A read-write lock around the kernel that is poisoned by a panic.
+//! A read-write lock around the kernel. A panic during an update poisons the lock.
 //!
 //! One thread applies blocks while others read. The writer takes the kernel out of the cell and
 //! puts it back when done. A panic leaves the cell empty and all later calls fail, so a partially
@@ -48,7 +48,8 @@ impl Cell {
     }
 }
 
-/// Locks once per lookup, so that a long admission never delays a block.
+/// Takes the lock separately for each lookup, so that checking a large batch never delays applying
+/// a block.
 ///
 /// A broken kernel reports every signer as unknown. The caller checks for this afterwards.
 impl AdmissionState for Cell {

@@ -15,13 +15,13 @@ const NS_PER_MINUTE: u64 = 60_000_000_000;
 const EPOCH_MINUTE: u64 = 3 * MINUTES_PER_DAY as u64;
 pub const ALL_DAYS: u8 = 0x7F;
 
-/// The key of a price within a rate card: (model, meter, tier, region).
+/// Identifies a price within a rate card: (model, meter, tier, region).
 pub type Place = (Id16, Id16, Id16, Id16);
 
 /// The mutable lifecycle fields of a rate card.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CardLife {
-    /// 0 while the card is a draft.
+    /// When the rate card was published, or 0 while it is a draft.
     pub published_at_ns: u64,
     /// When the card stops being effective, or 0 if it has not been superseded.
     pub superseded_from_ns: u64,
@@ -39,7 +39,8 @@ pub struct Card {
     pub created_at_ns: u64,
     pub line_count: u32,
     pub life: CardLife,
-    /// The meters whose sum is the context length that selects a price bracket.
+    /// The meters that are summed to get a request's context length, which selects the price
+    /// bracket.
     pub length_meters: Vec<Id16>,
     /// The card's price lines, in index order.
     pub lines: Vec<Slot>,
@@ -91,7 +92,8 @@ pub struct Terms {
     pub regions: Permitted,
     pub end_user: Id16,
     pub overrun: Overrun,
-    /// Maximum debt beyond the hold's maximum. 0 unless `overrun` is `Debt`.
+    /// Maximum debt that captures may create above the hold's maximum. 0 unless `overrun` is
+    /// `Debt`.
     pub debt_limit: u128,
     /// The mandate under which the payee placed the hold, or the zero ID.
     pub mandate: Id16,
@@ -116,7 +118,8 @@ impl PriceLine {
         (self.model, self.meter, self.tier, self.region)
     }
 
-    /// Returns whether two lines have the same threshold and overlapping time windows.
+    /// Returns whether two price lines have the same context length threshold and overlapping time
+    /// windows.
     ///
     /// Only meaningful for lines with the same [`Place`].
     pub fn overlaps(&self, other: &Self) -> bool {
@@ -205,15 +208,15 @@ impl Window {
 /// How long an unpublished draft card is retained: 24 hours.
 const DRAFT_LIFETIME_NS: u64 = 86_400_000_000_000;
 
-/// How long a superseded rate card is retained: until no hold can need it.
+/// The retention rule for superseded rate cards, which are kept until no hold can need them.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct CardRetention {
     superseded_ns: u64,
-    /// Minimum time after its expiry for which a hold may still need its card.
+    /// Minimum time after a hold expires during which it may still need its rate card.
     grace_ns: u64,
 }
 
-/// Returns how long after its expiry a hold can still be captured.
+/// Returns how long a hold can still be captured after it expires.
 pub fn grace_ns(genesis: &Genesis, rules: &Rules) -> u64 {
     if rules.caps_come_late {
         return genesis.hold_retention_ns;

@@ -4,7 +4,7 @@ use super::checked_math::broken;
 use super::table::Slot;
 use crate::format::{ClaimStatus, Id16};
 
-/// Money owed because a hold was charged more than the available funds.
+/// A debt that arises when a capture exceeds both the hold and the payer's available funds.
 #[derive(Debug, Clone, Copy)]
 pub struct Claim {
     /// The ID of the hold that created the claim.
@@ -16,7 +16,7 @@ pub struct Claim {
     pub paid: u128,
     pub waived: u128,
     pub opened_at_ns: u64,
-    /// 0 while the claim is open.
+    /// When the claim ended, or 0 while it is open.
     pub ended_at_ns: u64,
     pub status: ClaimStatus,
 }

@@ -30,11 +30,12 @@ pub struct Dispute {
     pub accepted: u128,
     pub deadline_ns: u64,
     pub opened_at_ns: u64,
-    /// 0 until the payee responds.
+    /// When the payee answered the dispute, or 0 if it is unanswered.
     pub answered_at_ns: u64,
     pub reason: CorrectionReason,
     pub status: DisputeStatus,
-    /// Whether an earlier dispute was rejected. If so, netting ignores this one.
+    /// Whether an earlier dispute of the same payment was rejected. Netting ignores repeated
+    /// disputes.
     pub is_repeated: bool,
 }
 

@@ -16,7 +16,7 @@ pub type Place = u8;
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Places {
     words: [u64; 4],
-    /// Number of bits set in the words before each word.
+    /// For each 64-bit word of the set, the number of bits set in all preceding words.
     before: [u8; 4],
 }
 
@@ -43,11 +43,12 @@ pub struct Pairs {
 /// The members excluded from a settlement, and the totals of those that remain.
 pub struct Rest {
     pub gone: Places,
-    /// (total owed, total due) by member index.
+    /// For each member index, (total that the member owes, total that it is owed).
     sides: Vec<(u128, u128)>,
 }
 
-/// A window's debts, split at a cut-off into held-back and closed parts.
+/// A netting window's debts, split when it closes into disputed debts that are held back and debts
+/// to settle.
 pub struct Cut {
     /// The disputed debts that stay in the open window.
     pub held: Pairs,
@@ -56,14 +57,16 @@ pub struct Cut {
     pub short: Vec<(Place, Place, u128)>,
 }
 
-/// A per-row cache of the last cut-off, so that a retry skips unchanged rows.
+/// Caches how each row was split when a netting window last closed, so that a retry can skip
+/// unchanged rows.
 #[derive(Debug, Clone, Default)]
 pub struct KnownCuts {
     debts: Vec<KnownCut>,
     dues: Vec<KnownCut>,
 }
 
-/// The debt row, the held-back row and the resulting closed row.
+/// One cached split of a matrix row: the debts, the amounts to hold back, and the debts left to
+/// settle.
 type KnownCut = [Arc<Row>; 3];
 
 impl Places {
@@ -228,7 +231,8 @@ impl Row {
 }
 
 impl Rest {
-    /// Returns a member's (total owed, total due) among the remaining members.
+    /// Returns (total a member owes, total it is owed), counting only members that were not
+    /// excluded.
     pub fn sides_of(&self, place: Place) -> (u128, u128) {
         self.sides[usize::from(place)]
     }
@@ -278,7 +282,8 @@ fn add(rows: &mut Vec<Arc<Row>>, more: Vec<Arc<Row>>) {
     }
 }
 
-/// Subtracts `most` from `rows`, calling `short` for each entry that is too small.
+/// Subtracts each amount in `most` from the matching entry of `rows`. Calls `short` for entries
+/// smaller than that amount.
 fn cut(
     rows: &mut [Arc<Row>],
     most: &[Arc<Row>],
@@ -333,7 +338,7 @@ impl Pairs {
         self.debts.iter().map(|row| row.amounts.len()).sum()
     }
 
-    /// Returns a member's (total owed, total due).
+    /// Returns (total that a member owes, total that it is owed).
     pub fn sides_of(&self, place: Place) -> (u128, u128) {
         let total = |rows| row_of(rows, place).map_or(0, |row| row.total);
         (total(&self.debts), total(&self.dues))
@@ -363,7 +368,8 @@ impl Pairs {
         totals.fold(0, u128::saturating_add)
     }
 
-    /// Excludes `first`, then repeatedly any member whose net debit exceeds its maximum.
+    /// Excludes member `first` from settlement, then keeps excluding any member whose net debit now
+    /// exceeds its maximum.
     ///
     /// `members` gives each member's maximum. Each pair is visited once, however many members are
     /// excluded.
@@ -413,7 +419,8 @@ impl Pairs {
         add(&mut self.dues, other.dues);
     }
 
-    /// Splits the debts at a cut-off, holding back up to `most` of each.
+    /// Splits the debts when a netting window closes. Each debt is held back up to the matching
+    /// amount in `most`.
     pub fn cut(&self, most: &Self, known: &mut KnownCuts) -> Cut {
         let mut closed = self.clone();
         let mut short = Vec::new();
@@ -442,7 +449,7 @@ mod tests {
 
     const PLACES: std::ops::RangeInclusive<Place> = 0..=Place::MAX;
 
-    /// Returns pseudo-random debts between about `share` eighths of all pairs.
+    /// Returns pseudo-random debts for about `share / 8` of all pairs of members.
     fn some(seed: u128, share: u128) -> Plain {
         let pairs = PLACES.flat_map(|debtor| PLACES.map(move |creditor| (debtor, creditor)));
         let amounts = pairs.map(|(debtor, creditor)| {

@@ -11,7 +11,7 @@ use super::checked_math::broken;
 use super::queue::Queue;
 use super::table::TableKey;
 
-/// Number of index shards, a power of two. With 10 million IDs, one resizes in 1 ms.
+/// Number of index shards, a power of two. With 10 million IDs, resizing a shard takes 1 ms.
 const SHARD_COUNT: usize = 64;
 
 /// A row that can be stored in a [`Window`].
@@ -24,7 +24,7 @@ pub trait Remembered: Clone {
 #[derive(Clone, Copy)]
 struct Entry {
     hash: u32,
-    /// The row's insertion count, modulo 2^32.
+    /// The number of rows inserted before this row, modulo 2^32.
     position: u32,
 }
 

@@ -1,4 +1,4 @@
-//! An index of the disputes that the next netting cut-off must consider.
+//! An index of the disputes that must be considered when the open netting window closes.
 //!
 //! Held-back amounts are pre-summed per payer and payee, so a cut-off takes the same time for ten
 //! disputes as for a million. A cut-off writes no dispute rows: whether a dispute was rolled over
@@ -16,13 +16,14 @@ use crate::format::DisputeStatus;
 /// (payer account, payee account, cited sequence number).
 type Key = (Slot, Slot, u64);
 
-/// One payer's disputes with one payee, by cited sequence number (oldest holds first).
+/// One payer's disputes with one payee, by the payment's sequence number. The oldest dispute holds
+/// back debt first.
 type OfPair = BTreeMap<u64, Holding>;
 
 /// An open dispute that holds back part of a debt from netting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Holding {
-    /// The window in which the dispute started waiting.
+    /// The netting window in which the dispute was added to the index.
     since: u64,
     /// Debt matrix indexes of the payer and the payee.
     places: [Place; 2],
@@ -33,7 +34,8 @@ pub struct Holding {
 /// A deadline in nanoseconds, and a serial number that makes it unique.
 type Deadline = (u64, u64);
 
-/// Disputes that no longer hold anything back, with the window they started in.
+/// Disputes that no longer hold back any debt, each with the netting window in which it was
+/// indexed.
 pub type Over = BTreeMap<Key, u64>;
 
 #[derive(Debug, Clone, Default)]
@@ -54,7 +56,7 @@ pub struct Waiting {
     known: KnownCuts,
 }
 
-/// The disputes that a cut-off dropped from the index, saved for rollback.
+/// The disputes dropped from the index when a netting window closed, saved for rollback.
 pub struct Forgotten {
     over: Over,
     /// Open disputes that had no debt left to hold back.
@@ -80,7 +82,7 @@ impl Waiting {
         self.count + self.over.len()
     }
 
-    /// Returns the cited sequence numbers of a payer's waiting disputes.
+    /// Returns the sequence numbers of the payments that a payer's indexed disputes refer to.
     pub fn of_payer(&self, payer: Slot) -> impl Iterator<Item = u64> + '_ {
         let pairs = self.holding.range([payer, 0]..=[payer, Slot::MAX]);
         let over = (payer, 0, 0)..=(payer, Slot::MAX, u64::MAX);
@@ -88,14 +90,15 @@ impl Waiting {
         holding.chain(self.over.range(over).map(|(key, _)| key.2))
     }
 
-    /// Returns the window in which a dispute started waiting, if it is waiting.
+    /// Returns the netting window in which a dispute was indexed, or `None` if it is not in the
+    /// index.
     pub fn since(&self, dispute: &Dispute) -> Option<u64> {
         let key = key_of(dispute);
         let holding = self.holding_of(key).map(|holding| holding.since);
         holding.or_else(|| self.over.get(&key).copied())
     }
 
-    /// Adds a dispute that has been waiting since window `since`.
+    /// Adds a dispute to the index. `since` is the netting window in which it was first indexed.
     pub fn enter(&mut self, dispute: &Dispute, (since, places): (u64, [Place; 2])) {
         let key = key_of(dispute);
         if dispute.is_repeated || dispute.status != DisputeStatus::Open {
@@ -146,7 +149,7 @@ impl Waiting {
         self.disputed.has_room(debtor, creditor, amount)
     }
 
-    /// Splits the open window's debts into held-back and closed parts.
+    /// Splits the open netting window's debts into disputed debts to hold back and debts to settle.
     ///
     /// `may_return` means that the envelope can be rolled back, so the cache is kept for a retry.
     pub fn cut(&mut self, open: &Pairs, may_return: bool) -> Cut {
@@ -157,7 +160,7 @@ impl Waiting {
         cut
     }
 
-    /// Drops the disputes that held nothing back at a cut-off, and returns them.
+    /// Removes and returns the disputes that held back no debt when the netting window closed.
     ///
     /// `short` lists the account pairs whose disputed amount exceeded their debt, with that debt.
     pub fn forget(&mut self, short: &[([Slot; 2], u128)]) -> Forgotten {

@@ -10,7 +10,7 @@ use crate::format::{GrantStatus, Id16};
 pub struct List {
     pub id: Id16,
     pub owner: Slot,
-    /// In ascending order.
+    /// The list's IDs, in ascending order.
     pub ids: Vec<Id16>,
 }
 
@@ -18,9 +18,10 @@ pub struct List {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct GrantLife {
     pub status: GrantStatus,
-    /// 0 while the grant is open.
+    /// When the grant ended, or 0 while it is open.
     pub ended_at_ns: u64,
-    /// When the grant had ended and no hold reserved any of it. 0 until then.
+    /// When the grant became settled (ended, with none of its funds on hold), or 0 if it is not
+    /// settled.
     pub settled_at_ns: u64,
 }
 
@@ -37,13 +38,13 @@ pub struct Earmarks {
 /// The grant's account holds its remaining balance.
 #[derive(Debug, Clone, Copy)]
 pub struct Grant {
-    /// Also the ID of the grant's account.
+    /// The grant's ID, which is also the ID of its account.
     pub id: Id16,
     pub account: Slot,
     pub pool: Slot,
     pub grantee: Slot,
     pub earmarks: Earmarks,
-    /// The principal that declares related parties, or the zero ID if none.
+    /// The principal whose related-party declarations apply to this grant, or the zero ID if none.
     pub registrar: Id16,
     /// Grants with the same nonzero value never fund the same payment.
     pub exclusivity: Id16,
@@ -68,7 +69,7 @@ pub struct Share {
 #[derive(Debug, Clone, Copy)]
 pub struct Shares {
     pub hold: Id16,
-    /// The hold's maximum when it was placed, of which the shares are parts.
+    /// The hold's original maximum. Each grant pays in proportion to its share of this amount.
     pub whole: u128,
     pub count: usize,
     all: [Share; MAX_SHARES],
@@ -133,7 +134,8 @@ impl Shares {
         self.count += 1;
     }
 
-    /// Adds a share. If full, first evicts the smallest one (the last on a tie).
+    /// Adds a grant's share. If there is no room, first evicts the smallest share (the last one on
+    /// a tie).
     pub fn push_greater(&mut self, share: Share) {
         if self.count == MAX_SHARES {
             let places = (0..MAX_SHARES).rev();
@@ -144,7 +146,7 @@ impl Shares {
         self.push(share);
     }
 
-    /// Returns the amount that a new share must exceed: 0 unless all slots are used.
+    /// Returns the amount that a new share must exceed to be added: 0 if there is still room.
     pub fn least(&self) -> u128 {
         if self.count < MAX_SHARES {
             return 0;
@@ -172,7 +174,8 @@ impl Shares {
     }
 }
 
-/// The key of a relation: the registrar and two principal IDs in ascending order.
+/// The key of a related-party declaration: the declaring principal, then the two related principals
+/// in ascending order.
 pub type RelationKey = [Id16; 3];
 
 impl GrantLife {

@@ -1,4 +1,4 @@
-//! An append-only index that lists the IDs of a group in sorted order.
+//! An append-only index that lists IDs in sorted order by group, such as account IDs by owner.
 //!
 //! New entries are appended to an unsorted tail. When the tail is large enough, its older part is
 //! sorted into an immutable run, and reads merge all runs. Adding is therefore cheap, and a page
@@ -13,7 +13,8 @@ use crate::format::Id16;
 
 /// Number of entries in each sorted run. Sorting one takes about a millisecond.
 const PART: usize = 1 << 14;
-/// Recent entries kept unsorted for rollback. At least the records of one envelope.
+/// Number of recent entries kept unsorted so that they can be rolled back. Must cover a full
+/// envelope's records.
 const NEWEST: usize = 1 << 13;
 
 type Entry = (Slot, Id16);

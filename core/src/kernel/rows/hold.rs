@@ -16,10 +16,10 @@ pub struct Hold {
     pub captured: u128,
     pub expires_at_ns: u64,
     pub status: HoldStatus,
-    /// 0 while the hold is open.
+    /// When the hold ended, or 0 while it is open.
     pub ended_at_ns: u64,
     pub created_at_ns: u64,
-    /// Slot of the pricing terms, or `Slot::MAX` for a flat hold.
+    /// Slot of the hold's pricing terms, or `Slot::MAX` if no rate card or quote prices the hold.
     pub terms: Slot,
     /// Slot of the grant-funded shares, or `Slot::MAX` if none.
     pub shares: Slot,
@@ -45,10 +45,10 @@ pub struct Channel {
     /// The highest cumulative amount of any redeemed voucher.
     pub highest: u128,
     pub challenge_ns: u64,
-    /// End of the challenge period, or 0 if no close has been requested.
+    /// Deadline for redeeming vouchers after a close request, or 0 if no close has been requested.
     pub closes_at_ns: u64,
     pub status: ChannelStatus,
-    /// 0 until the channel is closed.
+    /// When the channel was closed, or 0 if it is not closed yet.
     pub ended_at_ns: u64,
 }
 
@@ -95,13 +95,14 @@ impl Hold {
         )
     }
 
-    /// Returns the total charged, including any amount beyond what was captured.
+    /// Returns the total charged to the hold, including any amount that its reserved funds did not
+    /// cover.
     pub fn charged(&self, terms: Option<&Terms>) -> u128 {
         let beyond = terms.map_or(0, |terms| terms.beyond);
         sum(self.captured, beyond, "total charged overflows u128")
     }
 
-    /// Returns whether the hold has expired but its terms allow a late capture.
+    /// Returns whether the hold has expired but its terms still allow a capture after expiry.
     pub fn allows_late_capture(&self, terms: Option<&Terms>, rules: &Rules) -> bool {
         let may_charge = terms.is_some_and(|terms| match terms.overrun {
             Overrun::Debt => true,
@@ -129,7 +130,8 @@ impl Channel {
         )
     }
 
-    /// Returns whether the channel is closed or its challenge period has ended by `t`.
+    /// Returns whether the channel is closed, or its deadline for redeeming vouchers has passed by
+    /// time `t`.
     #[inline]
     pub fn is_over(&self, t: u64) -> bool {
         match self.status {

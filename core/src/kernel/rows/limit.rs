@@ -16,7 +16,8 @@ pub const OFFSET_BIAS_S: u32 = 86_400;
 pub struct LimitKey {
     pub target: LimitTarget,
     pub window: LimitWindow,
-    /// The first key of a rotation chain, one ID, or the payer and payee account IDs.
+    /// What is limited: a key (its original, if rotated), an account or principal ID, or a payer
+    /// and a payee account ID.
     pub subject: Key32,
     pub unit: Id16,
 }
@@ -56,7 +57,7 @@ pub struct Zone {
     pub horizon_ns: u64,
     /// UTC offset at `from_ns`, in seconds plus [`OFFSET_BIAS_S`].
     pub first_offset: u32,
-    /// (time, biased offset) of each offset change, in ascending order.
+    /// (time, UTC offset in seconds plus [`OFFSET_BIAS_S`]) of each offset change, in time order.
     pub transitions: Vec<(u64, u32)>,
 }
 
@@ -98,7 +99,7 @@ impl Zone {
     }
 }
 
-/// Concatenates two IDs into a limit subject.
+/// Concatenates two IDs to form a [`LimitKey::subject`].
 pub fn pair(first: Id16, second: Id16) -> Key32 {
     let mut subject = [0; 32];
     subject[..16].copy_from_slice(&first);

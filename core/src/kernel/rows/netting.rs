@@ -21,7 +21,8 @@ pub type Pair = (Slot, Slot);
 pub struct Member {
     /// The account through which net amounts are settled.
     pub settlement: Slot,
-    /// Maximum net debit, from the member's last JOIN. 0 once the member has failed.
+    /// Maximum net debit, set by the member's last JOIN record. A FAIL record (default) resets it
+    /// to 0.
     pub maximum: u128,
     pub has_failed: bool,
     pub place: Place,
@@ -36,14 +37,14 @@ pub struct Position {
     pub due: u128,
 }
 
-/// The saved state of an open window, used to undo a cut-off.
+/// The saved state of an open netting window, used to undo closing it.
 pub struct OpenWindow {
     pub opened_at: u64,
     pub pairs: Pairs,
     pub forgotten: Forgotten,
 }
 
-/// A netting window that has been cut off and awaits settlement.
+/// A netting window that has been closed and awaits settlement.
 #[derive(Debug, Clone)]
 pub struct ClosedWindow {
     pub closed_at_ns: u64,
@@ -177,7 +178,7 @@ impl Netting {
         self.accounts[usize::from(place)]
     }
 
-    /// Returns whether the next cut-off must consider a dispute.
+    /// Returns whether a dispute must be considered when the open netting window closes.
     ///
     /// This is the case if it was rolled over, or may hold back a payment made in the open window.
     /// `since` is the window in which it started waiting, or 0.
@@ -187,7 +188,8 @@ impl Netting {
         self.has_rolled(since) || is_new
     }
 
-    /// Returns whether a dispute waiting since window `since` has been rolled over.
+    /// Returns whether a dispute indexed in netting window `since` has been carried over to a later
+    /// window.
     pub fn has_rolled(&self, since: u64) -> bool {
         since > 0 && since < self.open_window
     }
@@ -203,7 +205,8 @@ impl Netting {
         has_room && self.open.get(debtor, creditor) > 0
     }
 
-    /// Returns the window since which a dispute waits and its parties' matrix indexes.
+    /// Returns a dispute's index entry (its first netting window and its parties' matrix indexes),
+    /// or `None` if it needs none.
     pub fn wait(&self, dispute: &Dispute, since: u64) -> Option<(u64, [Place; 2])> {
         let is_rolled = self.has_rolled(since);
         let since = if is_rolled { since } else { self.open_window };

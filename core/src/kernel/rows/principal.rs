@@ -21,7 +21,7 @@ pub struct Principal {
     pub card_count: u32,
     /// Number of price lines across all its rate cards.
     pub line_count: u32,
-    /// Number of corrections as payee.
+    /// Number of corrected payments in which this principal is the payee.
     pub correction_count: u32,
     /// Number of disputes as payer.
     pub dispute_count: u32,
@@ -30,16 +30,17 @@ pub struct Principal {
     /// The grants for which this principal is the grantee.
     pub grants: Vec<Slot>,
     pub list_count: u32,
-    /// Number of relations declared as registrar.
+    /// Number of related-party declarations that this principal has made.
     pub relation_count: u32,
     pub limit_count: u32,
-    /// Number of limit marks made by its holds and channels.
+    /// Number of entries that record what this principal's holds and channels count against
+    /// spending limits.
     pub mark_count: u32,
     /// Number of retained price quotes that this principal has redeemed.
     pub quote_count: u32,
     /// Number of claims as payer, open or ended.
     pub claim_count: u32,
-    /// Number of its own exchange quotes that have been used and have not expired.
+    /// Number of exchange quotes that this principal has issued and that are used but unexpired.
     pub exchange_count: u32,
 }
 
@@ -54,9 +55,10 @@ pub struct Key {
     pub until_ns: u64,
     /// Sequence number of the revocation, or 0 if not revoked.
     pub revoked_at: u64,
-    /// The first key in this key's rotation chain, or `Slot::MAX` if it is the first.
+    /// The original key that this key replaced through one or more rotations, or `Slot::MAX` if
+    /// this key is the original.
     pub line: Slot,
-    /// The first key in the delegating key's rotation chain.
+    /// The key that delegated to this key, identified by its original key if it has been rotated.
     ///
     /// `Slot::MAX` if this key was not delegated or is not the first in its own chain.
     pub parent: Slot,

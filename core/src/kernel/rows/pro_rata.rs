@@ -26,7 +26,7 @@ pub fn portion(amount: u128, part: u128, whole: u128) -> u128 {
     quotient
 }
 
-/// Splits `amount` in proportion to `parts` of `whole`. The payer gets the rest.
+/// Gives each grant its pro-rata part of `amount`, `parts[i] / whole`. The rest falls to the payer.
 ///
 /// Each part in turn takes its proportion of what is left, rounded down.
 pub fn split(

@@ -21,13 +21,13 @@ pub struct Quote {
     /// The principal that may use the quote.
     pub beneficiary: Slot,
     pub unit: Slot,
-    /// The key that signed the quote. Zero if it was only redeemed under older rules.
+    /// The key that signed the quote, or zero if the quote was used only before rules version 3.
     pub key: Key32,
     pub cap: u128,
     /// The part of `cap` that has been used.
     pub agreed: u128,
     pub not_after_ns: u64,
-    /// Sorted by `place`.
+    /// The quote's price lines, sorted by model, meter, tier and region.
     pub lines: Vec<QuoteLine>,
 }
 

@@ -8,7 +8,8 @@ use crate::format::Id16;
 /// The deadline of an empty schedule, later than any log time.
 pub const NEVER: u64 = u64::MAX;
 
-/// Row slots ordered by deadline, with the earliest cached as every record checks it.
+/// Row slots ordered by deadline. The earliest deadline is cached, because it is checked for every
+/// record.
 pub struct Schedule {
     rows: BTreeMap<(u64, Id16), Slot>,
     next_ns: u64,
@@ -42,7 +43,8 @@ impl Schedule {
         last.map(|((moment_ns, _), _)| *moment_ns)
     }
 
-    /// Returns whether the count and the first and last deadlines match `moments`.
+    /// Returns whether the schedule has the same length and the same first and last deadline as
+    /// `moments`.
     pub fn is_of(&self, moments: impl Iterator<Item = u64>) -> bool {
         let moments: Vec<u64> = moments.collect();
         let first = moments.iter().copied().min().unwrap_or(NEVER);

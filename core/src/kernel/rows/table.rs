@@ -26,7 +26,8 @@ use crate::format::{Id16, Key32};
 /// The index of a row in its table, stable until the row is removed.
 pub type Slot = u32;
 
-/// Rows per chunk, a power of two. More speeds up clones but slows the next writes.
+/// Rows per chunk, a power of two. Larger chunks make cloning faster but the first writes after a
+/// clone slower.
 const CHUNK_ROWS: usize = 64;
 
 /// Number of hash index shards, a power of two.

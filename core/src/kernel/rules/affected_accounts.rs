@@ -1,4 +1,5 @@
-//! Decides in which account histories a record appears, beyond those it changed.
+//! Decides which account histories list a record, in addition to those of the accounts that it
+//! changed.
 //!
 //! | record | appears in the history of |
 //! |---|---|
@@ -26,7 +27,7 @@ use crate::history::tag;
 use crate::kernel::rows::{Pin, Slot};
 use crate::kernel::state::State;
 
-/// Adds history postings for a record that was rejected or changed no account.
+/// Adds history index entries for a record that was rejected or changed no account.
 ///
 /// `before` is the number of postings collected before the record was executed.
 #[inline]
@@ -39,7 +40,8 @@ pub fn note(state: &mut State, input: &Input<'_>, outcome: Outcome, before: usiz
     }
 }
 
-/// Adds postings for the accounts that a successful record refers to but did not change.
+/// Adds a successful record that changed no account to the histories of the accounts that it refers
+/// to.
 ///
 /// Examples: a replayed capture or voucher, a postponed expiry, a payer's channel close, a dispute,
 /// a mandate or a waived claim.
@@ -72,7 +74,8 @@ fn refused(
     }
 }
 
-/// Adds postings for every record of a rejected envelope, unless it is a duplicate.
+/// Adds history index entries for every record of a rejected envelope, unless the envelope is a
+/// duplicate.
 #[cold]
 pub fn refused_all(
     state: &mut State,

@@ -29,14 +29,14 @@ pub struct EnvelopeOutcome {
     pub record_count: u32,
     /// `Ok` if the envelope was executed, else the reason why it was skipped.
     pub code: Code,
-    /// For a duplicate or ID conflict, the original's first sequence number, else 0.
+    /// For a duplicate or ID conflict, the original envelope's first sequence number. Otherwise 0.
     pub original_sequence: u64,
     /// Byte offset of the envelope in the block.
     pub offset: u32,
     /// The signer's principal, or the zero ID if the key is unknown.
     pub principal: Id16,
     pub envelope_id: Id16,
-    /// Whether the envelope used up its ID.
+    /// Whether the envelope's ID now counts as used, so that it cannot be used again.
     pub consumed: bool,
     pub effect_count: u32,
     /// Hash of the envelope's leaf in the log's Merkle tree.
@@ -77,7 +77,7 @@ fn header_digests(block: BlockView<'_>) -> Vec<Hash32> {
 }
 
 impl Kernel {
-    /// Applies a validated block that cites no earlier records.
+    /// Applies a validated block that has no corrections (such as refunds) of earlier payments.
     ///
     /// # Errors
     /// [`BlockError`] if the header, structure, sequence number or timestamp is invalid. The state
@@ -90,7 +90,8 @@ impl Kernel {
         self.apply_citing(block, &[])
     }
 
-    /// Verifies a block's vouchers, then applies it with the given citations.
+    /// Verifies a block's vouchers and applies the block. `citations` describes the earlier
+    /// payments that it corrects.
     ///
     /// `citations` describes the earlier payments that the block cites (see `citation.rs`).
     ///
@@ -180,7 +181,8 @@ impl Kernel {
         })
     }
 
-    /// Switches to the rules version in the block's header, from its first record.
+    /// Switches to the rules version in the block's header, effective from the block's first
+    /// record.
     ///
     /// From version 3, this also needs a quorum of the current operators. Until they approve, the
     /// old rules stay in force.

@@ -82,7 +82,7 @@ pub fn card(state: &mut State, input: &Input<'_>) -> Outcome {
     Ok(())
 }
 
-/// Parses and validates a PRICE record. The line's ID, card and index are unset.
+/// Parses and validates a PRICE record. The returned price line has no ID, rate card or index yet.
 fn parse_price(input: &Input<'_>) -> Result<PriceLine, Code> {
     let record = input.record;
     let asked = Price::of(record);
@@ -219,7 +219,8 @@ fn own_card(state: &State, input: &Input<'_>, id: Id16) -> Result<Slot, Code> {
     Ok(slot)
 }
 
-/// Looks up the signer's published card to supersede. The zero ID gives `None`.
+/// Looks up the signer's published rate card that is to be superseded. Returns `None` for the zero
+/// ID.
 fn to_supersede(state: &State, input: &Input<'_>, id: Id16) -> Result<Option<Slot>, Code> {
     if id == ZERO_ID {
         return Ok(None);

@@ -86,7 +86,7 @@ struct Party {
     is_payee: bool,
 }
 
-/// Looks up a channel. It is reported as not found unless the signer is a party.
+/// Looks up a channel, failing with "not found" unless the signer is its payer or payee.
 fn party(state: &State, input: &Input<'_>, id: Id16) -> Result<Party, Code> {
     let slot = state.channels.find(id).ok_or(Code::ChannelNotFound)?;
     let channel = *state.channels.get(slot);
@@ -188,7 +188,8 @@ pub fn voucher(state: &mut State, effects: &mut Effects, input: &Input<'_>) -> O
     Ok(())
 }
 
-/// Executes CHANNEL_CLOSE, which closes a channel or starts its challenge period.
+/// Executes CHANNEL_CLOSE, which closes a channel or starts the payee's last period for redeeming
+/// vouchers.
 ///
 /// The payee closes it immediately, and the payer after the challenge period. A principal that is
 /// both counts as the payee.

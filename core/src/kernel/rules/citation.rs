@@ -78,7 +78,8 @@ fn sequences_of(view: BlockView<'_>) -> BTreeSet<u64> {
     sequences
 }
 
-/// Returns an envelope's cost beyond its size, in units of one correction record.
+/// Returns an envelope's execution cost in addition to its size, where one correction record costs
+/// 1.
 ///
 /// A correction needs a log lookup, and a netting record visits a whole unit.
 pub fn extra_work(envelope: EnvelopeView<'_>) -> usize {
@@ -89,7 +90,7 @@ pub fn extra_work(envelope: EnvelopeView<'_>) -> usize {
     envelope.records().map(of_record).sum()
 }
 
-/// Returns whether a block has no citations, netting records or vouchers.
+/// Returns whether a block is cheap to apply: it has no corrections, netting records or vouchers.
 #[cfg(feature = "python")]
 pub fn is_light(block: &[u8]) -> bool {
     BlockView::parse(block).is_ok_and(|view| {
@@ -108,7 +109,7 @@ fn is_citing(record: &RecordView<'_>) -> bool {
 }
 
 impl Citations {
-    /// Decodes the citations that the node looked up for a block.
+    /// Decodes the details of the earlier payments that a block corrects, as supplied by the node.
     ///
     /// If `bytes` is empty, the block is not scanned, and `find` detects any missing citation.
     ///
@@ -149,7 +150,8 @@ impl Citations {
         }
     }
 
-    /// Returns the cited payment if it was looked up. Never panics.
+    /// Returns the payment at `sequence` if the node supplied its details with the block. Never
+    /// panics.
     pub fn peek(&self, sequence: u64) -> Option<Citation> {
         let found = self.cited.get(&sequence)?.as_ref()?;
         Some(found.moved)

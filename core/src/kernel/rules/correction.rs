@@ -248,7 +248,8 @@ fn reprice_refund_amount(row: &Correction, repriced: u128) -> Result<u128, Code>
     Ok(back)
 }
 
-/// Looks up a cited payment. It is reported as not found unless the signer is a party.
+/// Looks up the payment to correct, failing with "not found" unless the signer is its payer or
+/// payee.
 fn cited_of_party<'a>(state: &State, input: &Input<'a>, sequence: u64) -> Result<&'a Cited, Code> {
     let found = input.citations.find(sequence)?;
     let cited = &found.moved;
@@ -348,7 +349,8 @@ fn parts(state: &State, found: &Cited, row: &Correction, amount: u128) -> Vec<Pa
     all.filter(|part| part.amount > 0).collect()
 }
 
-/// Returns the account for a grant's refund: its own if open, else its pool.
+/// Returns the account that receives a grant's part of a refund: the grant's if it is open, else
+/// the account that funded it.
 fn source(state: &State, grant: Id16) -> Slot {
     match state.grants.find_row(grant) {
         Some(grant) if grant.is_open() => grant.account,
@@ -357,7 +359,7 @@ fn source(state: &State, grant: Id16) -> Slot {
     }
 }
 
-/// Checks that crediting the parts overflows no account.
+/// Checks that no account's balance would overflow when its part of a refund is credited.
 ///
 /// Parts that go to the same pool account are summed first.
 fn check_rooms(state: &State, parts: &[Part]) -> Outcome {

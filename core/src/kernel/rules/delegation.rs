@@ -37,7 +37,7 @@ pub fn delegate(state: &mut State, input: &Input<'_>) -> Outcome {
     Ok(())
 }
 
-/// Returns the depth of the delegation tree below `line`.
+/// Returns the depth of the tree of keys delegated from the key `line`.
 fn height(state: &State, principal: Slot, line: Slot) -> usize {
     let places = state.spend_keys(principal).filter_map(|key| {
         let mut chain = state.chain_of(key);

@@ -1,4 +1,4 @@
-//! Effects: postings that the kernel computes itself (format.md section 7).
+//! Effects: balance changes that the kernel computes itself (format.md section 7).
 
 use crate::format::limits::EFFECT_BYTES;
 use crate::format::Id16;
@@ -25,11 +25,11 @@ pub enum Cause {
     Netting = 14,
     /// A net position cleared in the deferred unit.
     Netted = 15,
-    /// The amount that a settlement would pay, reserved until then.
+    /// A net position that is reserved until its netting window is settled.
     Position = 16,
     Claim = 17,
     PayClaim = 18,
-    /// The maker's side of a currency exchange.
+    /// The payment by the issuer of an exchange quote to the principal that accepts it.
     Exchange = 19,
     Reprice = 20,
 }

@@ -39,11 +39,11 @@ pub struct Results<'a> {
 pub struct Verdict {
     /// `Ok` if the records were executed, else the reason why they were skipped.
     pub code: Code,
-    /// Whether the envelope used up its ID.
+    /// Whether the envelope's ID now counts as used, so that it cannot be used again.
     pub consumed: bool,
     /// The signer's principal, or `None` if the key is unknown.
     pub principal: Option<Slot>,
-    /// For a duplicate or ID conflict, the original's first sequence number, else 0.
+    /// For a duplicate or ID conflict, the original envelope's first sequence number. Otherwise 0.
     pub original_sequence: u64,
 }
 
@@ -53,7 +53,7 @@ pub struct Run<'a> {
     pub effects: &'a mut Effects,
     pub vouchers: &'a CheckedVouchers,
     pub citations: &'a Citations,
-    /// Number of due holds, channels and recoveries that this block may still process.
+    /// How many more hold, channel and key recovery deadlines this block may process.
     pub sweep_budget: u32,
 }
 

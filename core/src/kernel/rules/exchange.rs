@@ -24,15 +24,15 @@ use crate::verify::{verify_strict, Item};
 const GROUP: Group = Group::Money;
 
 const CONTS: u16 = 3;
-/// Size of the taker's fields, which precede the signed quote in the CONT content.
+/// Size of the accepting party's fields, which precede the signed quote in the CONT payload.
 const HEAD_BYTES: usize = 32;
 const BODY_END: usize = 184;
 const END: usize = BODY_END + SIGNATURE_BYTES;
 const SIGNATURE_BYTES: usize = 64;
 
-/// The exchange quote and the taker's fields, parsed from the CONT records.
+/// An exchange quote and the accepting party's fields, parsed from a TRANSFER's CONT records.
 struct Taken {
-    /// The taker's account that receives `output`.
+    /// The accepting party's account, which receives the `output` amount.
     receiving: Id16,
     output: u128,
     id: Id16,
@@ -57,7 +57,8 @@ struct Sides {
     receiving: Slot,
 }
 
-/// Executes a TRANSFER that pays the maker in one unit and receives another.
+/// Executes a TRANSFER that accepts an exchange quote: the signer pays in one unit and is paid in
+/// another.
 ///
 /// The caller has already checked the flags.
 #[inline(never)]
@@ -204,7 +205,8 @@ fn existing(state: &State, taken: &Taken, key: Slot) -> Result<Exchange, Code> {
     })
 }
 
-/// Returns the maker's paying account, checking that the maker owns both accounts.
+/// Returns the account that the quote's issuer pays from, checking that the issuer owns it and the
+/// `credit` account.
 fn giving_account(state: &State, taken: &Taken, maker: Slot, credit: Slot) -> Result<Slot, Code> {
     let giving = state.accounts.find(taken.give_account);
     let giving = giving.ok_or(Code::BadQuote)?;
@@ -214,7 +216,8 @@ fn giving_account(state: &State, taken: &Taken, maker: Slot, credit: Slot) -> Re
     Ok(giving)
 }
 
-/// Checks that the four accounts are usable and in two different, non-deferred units.
+/// Checks that an exchange's four accounts are usable and are in two different units, neither of
+/// them deferred.
 fn check_sides(state: &State, sides: &Sides) -> Outcome {
     let slots = [sides.debit, sides.credit, sides.giving, sides.receiving];
     let accounts = slots.map(|slot| state.accounts.get(slot));
@@ -233,7 +236,7 @@ fn check_cap(state: &State, row: &Exchange) -> Outcome {
     require(is_known || count < MAX_EXCHANGES, Code::CapExceeded)
 }
 
-/// Checks the maker's spending limits, reporting any failure as `MakerCannotPay`.
+/// Checks the spending limits of the quote's issuer, reporting any failure as `MakerCannotPay`.
 ///
 /// The limits apply as if the quote's key had signed the record. The taker does not learn which
 /// limit was exceeded.

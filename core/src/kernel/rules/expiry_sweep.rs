@@ -1,4 +1,4 @@
-//! The expiry sweep, which processes due holds, channels, grants and key recoveries.
+//! Processes the holds, channels, grants and key recoveries whose deadlines have passed.
 //!
 //! It depends only on log time (semantics.md section 1).
 

@@ -48,7 +48,7 @@ pub fn list(state: &mut State, input: &Input<'_>) -> Outcome {
     Ok(())
 }
 
-/// Executes GRANT, which moves funds from a sponsor's pool into a new grant account.
+/// Executes GRANT, which moves funds from a sponsor's account into a new grant account.
 pub fn grant(state: &mut State, effects: &mut Effects, input: &Input<'_>) -> Outcome {
     let record = input.record;
     let asked = records::Grant::of(record);
@@ -134,7 +134,8 @@ fn check_expiry(input: &Input<'_>, expires_at_ns: u64) -> Outcome {
     require(fits, Code::ExpiryInvalid)
 }
 
-/// Checks that no live grant of the grantee has the same exclusivity key.
+/// Checks that none of the grantee's active grants has the same `exclusivity` value as the new
+/// grant.
 fn check_exclusivity(state: &State, input: &Input<'_>, grantee: Slot, key: Id16) -> Outcome {
     let grants = state.principals.get(grantee).grants.iter();
     let mut live = grants
@@ -178,7 +179,7 @@ pub fn claw_back(state: &mut State, effects: &mut Effects, input: &Input<'_>) ->
     Ok(())
 }
 
-/// Ends a grant and returns its unreserved balance to the pool.
+/// Ends a grant and returns its unreserved balance to the sponsor's account.
 pub fn end(
     state: &mut State,
     effects: &mut Effects,
@@ -197,7 +198,8 @@ pub fn end(
     grant_shares::settle(state, account, t);
 }
 
-/// Executes RELATION, which declares or ends a relation between two principals.
+/// Executes RELATION, which declares that two principals are related parties or withdraws that
+/// declaration.
 pub fn relation(state: &mut State, input: &Input<'_>) -> Outcome {
     let records::Relation {
         operation,

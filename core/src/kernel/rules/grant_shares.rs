@@ -16,7 +16,7 @@ use crate::kernel::rows::{
 use crate::kernel::state::grants::is_earmarked;
 use crate::kernel::state::State;
 
-/// Returns the shares of `maximum` that the payer's grants fund, or `None` if none do.
+/// Returns how much of `maximum` each of the payer's grants funds, or `None` if no grant applies.
 ///
 /// `agreed` is the model and regions if a card or quote prices the payment. Zero regions are
 /// ignored.
@@ -79,13 +79,14 @@ fn choose(
     divide(maximum, offers.parts())
 }
 
-/// Returns whether a grant is blocked because its pool account is suspended.
+/// Returns whether a grant is blocked because the sponsor's account that funded it is suspended.
 fn is_kept(state: &State, grant: &Grant) -> bool {
     let pool = state.accounts.get(grant.pool);
     pool.is(account_flag::SUSPENDED) && state.rules.suspension_keeps
 }
 
-/// Blocks a capture that would pay a suspended pool's grant funds to the pool's owner.
+/// Rejects a capture that would pay grant funds to the grant's sponsor while the sponsor's funding
+/// account is suspended.
 pub fn check_not_suspended_self_payment(state: &State, hold: &Hold, payee: &Account) -> Outcome {
     let shares = state.shares.get(hold.shares).parts();
     shares.iter().try_for_each(|share| {
@@ -95,7 +96,7 @@ pub fn check_not_suspended_self_payment(state: &State, hold: &Hold, payee: &Acco
     })
 }
 
-/// Allocates `maximum` to the offered shares in order until it is used up.
+/// Divides `maximum` among the grants in order, giving each at most its share in `offers`.
 fn divide(maximum: u128, offers: &[Share]) -> Shares {
     let mut shares = Shares::none(maximum);
     let mut left = maximum;
@@ -112,7 +113,7 @@ fn divide(maximum: u128, offers: &[Share]) -> Shares {
     shares
 }
 
-/// Returns the reservation from a share's grant account to the hold's payee.
+/// Returns the reservation for one grant's share of a hold, from the grant's account to the payee.
 fn pin_of(hold: &Hold, share: &Share) -> Pin {
     Pin {
         payer: share.account,
@@ -178,7 +179,8 @@ pub fn pay(
     state.change_shares(hold.shares, shares);
 }
 
-/// Releases a hold's remainder to the payer and grants. Ended grants repay their pools.
+/// Releases a hold's remainder to the payer and its grants. If a grant has ended, its part goes to
+/// the sponsor.
 pub fn free(
     state: &mut State,
     effects: &mut Effects,
@@ -218,7 +220,8 @@ fn grant_of(state: &State, id: Id16) -> Slot {
         .unwrap_or_else(|| broken("grant was pruned while a hold reserved its funds"))
 }
 
-/// Moves `amount` from a grant back to its pool, capped to avoid `u128` overflow.
+/// Moves `amount` from a grant back to the sponsor's account, or less if that account would
+/// overflow `u128`.
 pub fn give_back(
     state: &mut State,
     effects: &mut Effects,

@@ -1,4 +1,4 @@
-//! Rules for existing holds: EXTEND, CAPTURE and RELEASE. See `reserving` for RESERVE.
+//! Rules for existing holds: EXTEND, CAPTURE and RELEASE. See `reserve.rs` for RESERVE.
 
 use super::effect::{Cause, Effects, Source};
 use super::input::{
@@ -50,7 +50,8 @@ fn hold_to_extend(
     Ok((slot, Some(mandate)))
 }
 
-/// Checks that the signer owns the `right` account. Third parties get `HoldNotFound`.
+/// Checks that the signer owns the hold's account `right`. The other party gets `wrong_side`, and
+/// anyone else `HoldNotFound`.
 fn check_side(
     state: &State,
     input: &Input<'_>,
@@ -134,7 +135,7 @@ pub fn extend(state: &mut State, input: &Input<'_>) -> Outcome {
     Ok(())
 }
 
-/// Returns the quote that an increase of the hold counts against, if any.
+/// Returns the quote whose cap an increase of the hold counts against, if any.
 fn quoted(state: &State, hold: &Hold, additional: u128) -> Option<Slot> {
     if additional == 0 || hold.terms == Slot::MAX {
         return None;
@@ -215,7 +216,8 @@ pub fn capture(state: &mut State, effects: &mut Effects, input: &Input<'_>) -> O
     Ok(())
 }
 
-/// Posts a capture from the hold, grants and available funds, and adds any claim.
+/// Pays a capture from the hold, its grants and the payer's available funds. Any shortfall becomes
+/// a claim.
 #[inline]
 fn pay(
     state: &mut State,
@@ -281,7 +283,8 @@ pub fn release(state: &mut State, effects: &mut Effects, input: &Input<'_>) -> O
     Ok(())
 }
 
-/// Checks that a hold is open and unexpired at `t`, even if it has not been swept yet.
+/// Checks that a hold is open at time `t`. A hold past its expiry fails even if the expiry is not
+/// processed yet.
 fn check_open(hold: &Hold, t: u64) -> Outcome {
     match hold.status {
         HoldStatus::Captured | HoldStatus::Released => Err(Code::HoldEnded),

@@ -75,7 +75,8 @@ pub fn check_claim_cap(state: &State, input: &Input<'_>, hold: &Hold, claimed: u
     require(count < input.genesis.cap_references, Code::CapExceeded)
 }
 
-/// Records a charge above the hold and posts the part paid from available funds.
+/// Records the part of a charge that exceeds the hold, and posts what the payer's available funds
+/// cover.
 pub fn charge_beyond(state: &mut State, hold: &Hold, parts: Split) {
     let charged = sum(
         parts.available,
@@ -205,7 +206,7 @@ fn waive(state: &mut State, input: &Input<'_>, asked: &PayClaim) -> Outcome {
     Ok(())
 }
 
-/// Looks up a claim. It is reported as not found unless the signer is a party.
+/// Looks up a claim, failing with "not found" unless the signer is its payer or payee.
 fn claim_of_party(state: &State, input: &Input<'_>, id: Id16) -> Result<Claim, Code> {
     let claim = state.claims.get(&id);
     let claim = *claim.ok_or(Code::ClaimNotFound)?;

@@ -73,7 +73,8 @@ fn state(scope: Scope) -> (State, Slot, Slot) {
     (state, principal, account)
 }
 
-/// Executes a record twice: normally, and after `plant` has taken its derived ID.
+/// Executes a record twice: once normally, and once after `plant` has created a row with the ID
+/// that the record derives.
 fn run(
     scope: Scope,
     record: [u8; 128],

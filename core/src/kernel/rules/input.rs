@@ -34,7 +34,7 @@ pub struct Input<'a> {
     pub envelope_id: Id16,
     /// The block's pre-verified voucher signatures.
     pub vouchers: &'a CheckedVouchers,
-    /// The earlier payments that the block cites.
+    /// The earlier payments that the block's refunds, disputes and reprices refer to.
     pub citations: &'a Citations,
     /// The `detail` field of the record's result, which a rule may set.
     pub detail: Cell<u32>,
@@ -78,7 +78,8 @@ impl Input<'_> {
         )
     }
 
-    /// Returns whether the payee signs under a mandate. Rejected before rules version 3.
+    /// Returns whether the record is signed by the payee under a mandate. Before rules version 3,
+    /// such a record is an error.
     #[inline]
     pub fn is_mandated(&self, state: &State) -> Result<bool, Code> {
         let is_mandated = self.record.flags() & flag::MANDATED != 0;
@@ -89,7 +90,8 @@ impl Input<'_> {
         Ok(is_mandated)
     }
 
-    /// Rejects cross-ledger fields before rules version 3, where their bytes are reserved.
+    /// Rejects a record that uses cross-ledger fields before rules version 3, when those bytes must
+    /// be zero.
     #[inline]
     pub fn check_crossing(state: &State, is_used: bool) -> Outcome {
         require(!is_used || state.rules.holds_cross, Code::ReservedNonzero)
@@ -113,7 +115,8 @@ impl Input<'_> {
         self.record.flags() & flag::UNIQUE != 0
     }
 
-    /// Checks that the signing key and its delegators are active and its scope is allowed.
+    /// Checks that the signing key has one of `scopes`, and that it and the keys that delegated to
+    /// it are active.
     #[inline]
     pub fn check_signer(&self, state: &State, scopes: &Scopes) -> Outcome {
         let key = state.keys.get(self.key);
@@ -217,7 +220,7 @@ impl Input<'_> {
         Ok(slot)
     }
 
-    /// Checks that a SPEND signer acts only on itself or on keys delegated from it.
+    /// Checks that, if the signing key has SPEND scope, `key` is that key or was delegated from it.
     pub fn check_is_above_or_owner(&self, state: &State, key: Slot) -> Outcome {
         let own = state.line_of(self.key);
         let may = !self.is_spend(state) || state.is_within(key, own);
@@ -260,7 +263,8 @@ pub fn check_not_suspended_self_payment(
     require(!is_kept, Code::AccountFrozen)
 }
 
-/// Checks that two accounts share a unit and, if it is deferred, are both members.
+/// Checks that two accounts have the same unit. In a deferred unit, both must also have joined
+/// netting.
 #[inline]
 pub fn check_between(state: &State, debit: &Account, credit: &Account) -> Outcome {
     require(debit.unit == credit.unit, Code::UnitMismatch)?;
@@ -277,7 +281,8 @@ fn check_members(state: &State, accounts: [Id16; 2]) -> Outcome {
     require(are_members, Code::NotAMember)
 }
 
-/// Checks that `amount` is available. Fails with `FundsHeld` if only holds prevent it.
+/// Checks that `amount` is available. The error is `FundsHeld` if it would be available without the
+/// account's holds.
 #[inline]
 pub fn check_funds(account: &Account, amount: u128) -> Outcome {
     let available = account.available();

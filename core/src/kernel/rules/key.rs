@@ -129,7 +129,8 @@ fn revoke(state: &mut State, input: &Input<'_>, asked: &records::Key) -> Outcome
     Ok(())
 }
 
-/// Returns the unrevoked keys to revoke: `revoked` and its successors by rotation.
+/// Returns the keys to revoke: `revoked` and the keys that replaced it by rotation, unless already
+/// revoked.
 ///
 /// Successors are included from rules version 2. A key that revokes one of its own predecessors is
 /// not revoked.

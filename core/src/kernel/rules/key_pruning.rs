@@ -1,4 +1,4 @@
-//! Enforces the cap on a principal's keys, pruning ended keys to make room.
+//! Enforces the cap on a principal's keys, deleting revoked or expired keys to make room.
 
 use super::input::{require, Input, Outcome};
 use crate::format::limits::{

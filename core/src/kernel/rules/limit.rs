@@ -107,7 +107,8 @@ fn parse(input: &Input<'_>) -> Result<Asked, Code> {
     Ok(asked)
 }
 
-/// Checks that the signer may limit the subject and returns its canonical form.
+/// Checks that the signer may set a limit on the given key, account or principal, and returns its
+/// `LimitKey::subject`.
 ///
 /// A key is replaced by the first key of its rotation chain.
 fn subject_of(state: &State, input: &Input<'_>, asked: &Asked) -> Result<Key32, Code> {

@@ -25,7 +25,7 @@ pub struct Pinning {
     pub id: Id16,
     /// ID of the payee's account.
     pub payee: Id16,
-    /// The maximum debt allowed above the hold's maximum.
+    /// The maximum debt that captures may create above the hold's maximum.
     pub debt: u128,
 }
 
@@ -34,7 +34,8 @@ impl Pinning {
         Some(Self { id, payee, debt: 0 })
     }
 
-    /// Returns the debt that counts against a limit. `Held` limits ignore debt.
+    /// Returns how much of the hold's allowed debt counts against a limit: none if the limit caps
+    /// funds on hold (`Held`).
     fn debt_for(&self, key: &LimitKey) -> u128 {
         if key.window == LimitWindow::Held {
             0
@@ -151,7 +152,8 @@ fn check_each(
     Ok(counting)
 }
 
-/// Returns the keys of all limits that may apply, each with its delegation depth.
+/// Returns the `LimitKey` of every limit that may apply to a payment, each with its depth in the
+/// delegation chain.
 ///
 /// The order is: the signing key, its delegators, the account, the principal, the payee.
 fn keys_of(
@@ -234,7 +236,8 @@ impl State {
         window_end_ns(which, t, table).ok_or(Code::ZoneHorizon)
     }
 
-    /// Adds a checked payment to its limits, with marks if a hold or channel reserves it.
+    /// Adds a checked payment to its limits' usage. For a hold or channel, also records the amounts
+    /// so that they can be released.
     #[inline]
     pub fn count(&mut self, counting: Counting, principal: Slot, pin: Option<Id16>) {
         for (key, limit, amount) in counting.0 {
@@ -246,7 +249,8 @@ impl State {
         }
     }
 
-    /// Adds `amount` to a mark, or replaces a mark from an earlier window.
+    /// Adds `amount` to what a hold or channel counts against one limit, discarding any amount from
+    /// an earlier window.
     fn mark(&mut self, principal: Slot, key: (Id16, LimitKey), since_ns: u64, amount: u128) {
         let amount = match self.marks.get(&key) {
             Some(mark) if mark.since_ns == since_ns => {

@@ -6,7 +6,7 @@ use crate::format::limits::{
 use crate::format::{Code, EnvelopeView, Hash32};
 use crate::tree;
 
-/// The all-zero result of a successful head record and of every CONT.
+/// The all-zero result, used for successful records and for all CONT records.
 const PLAIN: [u8; RESULT_BYTES] = [0; RESULT_BYTES];
 
 /// Computes Merkle roots of results and effects, caching the common cases.
@@ -26,7 +26,7 @@ impl Default for ResultRoots {
 }
 
 impl ResultRoots {
-    /// Returns the Merkle root of `count` plain successes.
+    /// Returns the Merkle root of `count` all-zero (success) results.
     pub fn of_plain(&mut self, count: usize) -> Hash32 {
         *self.plain[count].get_or_insert_with(|| uniform_root(&PLAIN, count))
     }

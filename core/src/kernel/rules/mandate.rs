@@ -96,7 +96,7 @@ pub fn mandate_end(state: &mut State, input: &Input<'_>) -> Outcome {
     Ok(())
 }
 
-/// Looks up a mandate. It is reported as not found unless the signer is a party.
+/// Looks up a mandate, failing with "not found" unless the signer is its payer or payee.
 fn mandate_of_party(state: &State, input: &Input<'_>, id: Id16) -> Result<Slot, Code> {
     let slot = state.mandates.find(id).ok_or(Code::MandateNotFound)?;
     let mandate = state.mandates.get(slot);
@@ -155,14 +155,16 @@ pub fn check_permits(mandate: &Mandate, card: Id16, t: u64) -> Outcome {
     require(is_agreed, Code::PriceNotAgreed)
 }
 
-/// Checks that a hold outlasts neither its mandate nor `MAX_MANDATED_HOLD_NS` from `t`.
+/// Checks that a hold expires no later than its mandate, and at most `MAX_MANDATED_HOLD_NS` after
+/// `t`.
 pub fn check_lifetime(mandate: &Mandate, expires_at_ns: u64, t: u64) -> Outcome {
     let latest_ns = t.saturating_add(MAX_MANDATED_HOLD_NS);
     let ends = expires_at_ns <= latest_ns.min(mandate.expires_at_ns);
     require(ends, Code::ExpiryInvalid)
 }
 
-/// Checks `amount` against a mandate's total cap and, with `held`, its per-charge cap.
+/// Checks that `amount` fits in a mandate's remaining total cap, and that `held + amount` fits in
+/// its per-charge cap.
 pub fn check_covers(mandate: &Mandate, amount: u128, held: u128) -> Outcome {
     let fits = |before: u128, cap| {
         let total = before.checked_add(amount);

@@ -69,7 +69,8 @@ pub fn join(state: &mut State, input: &Input<'_>) -> Outcome {
     Ok(())
 }
 
-/// Executes WINDOW_CLOSE, which cuts off the open window and reserves net positions.
+/// Executes WINDOW_CLOSE, which closes the open netting window and reserves each member's net
+/// position.
 pub fn window_close(state: &mut State, effects: &mut Effects, input: &Input<'_>) -> Outcome {
     let WindowClose { unit, window } = input.read()?;
     require(window != 0, Code::BadField)?;
@@ -176,7 +177,8 @@ pub fn fail(state: &mut State, effects: &mut Effects, input: &Input<'_>) -> Outc
     Ok(())
 }
 
-/// Excludes the failed member, and any member whose debit then exceeds its maximum.
+/// Excludes a defaulting member from settlement, along with any member whose net debit then exceeds
+/// its maximum.
 fn without(state: &State, netting: &Netting, closed: &ClosedWindow, failed: Place) -> Rest {
     let members = netting.members.values().map(|member| {
         let (debts, dues) = closed.pairs.sides_of(member.place);
@@ -190,7 +192,7 @@ fn without(state: &State, netting: &Netting, closed: &ClosedWindow, failed: Plac
     closed.pairs.without(failed, &members.collect::<Vec<_>>())
 }
 
-/// Checks the signer and looks up a unit that its principal issues.
+/// Checks the signing key and looks up a unit whose issuer must be the signer's principal.
 fn own_unit(state: &State, input: &Input<'_>, id: Id16, signers: &Scopes) -> Result<Slot, Code> {
     input.check_signer(state, signers)?;
     own_issued_unit(state, input, id)
@@ -207,7 +209,8 @@ fn own_deferred_unit(
     Ok(unit)
 }
 
-/// Charges a netting record's work to the issuer's budget for this block.
+/// Counts the members and disputes that a netting record processes against the issuer's per-block
+/// limit.
 ///
 /// Fails if earlier records have used up the budget. The charge stands even if the envelope is
 /// rolled back.
@@ -227,7 +230,8 @@ fn closed_window(netting: &Netting, number: u64) -> Result<&ClosedWindow, Code> 
     Ok(closed)
 }
 
-/// Returns (owes, due) for each debt matrix index.
+/// Returns (amount it owes, amount it is owed) for each netting member, by its index in the debt
+/// matrix.
 fn by_place(positions: &[Position]) -> Vec<(u128, u128)> {
     let mut sides = vec![(0, 0); usize::from(Place::MAX) + 1];
     for position in positions {
@@ -250,7 +254,8 @@ fn check_can_pin(state: &State, positions: &[Position], instead_of: &[Position])
     Ok(())
 }
 
-/// Replaces the reservations for `instead_of` with those for `positions`.
+/// Releases the funds reserved for the net positions `instead_of`, and reserves funds for
+/// `positions`.
 ///
 /// If holds have already reserved an amount that is due, the credit limit grows to cover it until
 /// the next SETTLE.
@@ -368,7 +373,8 @@ fn note_pins(
     }
 }
 
-/// Records a settlement's effects in both the settlement and the deferred unit.
+/// Records the effects of settling a netting window, in both the deferred unit and the unit that it
+/// is paid in.
 fn note_payments(
     state: &State,
     effects: &mut Effects,
@@ -394,7 +400,8 @@ fn note_payments(
     }
 }
 
-/// Posts the net positions in both units and resets the members' credit limits.
+/// Posts the net positions in the deferred and the settlement unit, and resets the members' credit
+/// limits.
 ///
 /// Each credit limit becomes the member's maximum debit, or its current usage if higher.
 fn pay(state: &mut State, unit: Slot, positions: &[Position]) {

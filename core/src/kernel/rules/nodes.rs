@@ -164,7 +164,7 @@ fn remove(state: &State, old: &NodeRow) -> Result<NodeRow, Code> {
     })
 }
 
-/// Checks that the node's new keys are not and never were used by anyone else.
+/// Checks that no one else uses or has ever used the node's new keys.
 fn check_new(state: &State, raft_id: u16, details: &Details) -> Outcome {
     let keys = keys_of(&details.keys);
     let mut others = state.nodes.values();
@@ -176,7 +176,7 @@ fn check_new(state: &State, raft_id: u16, details: &Details) -> Outcome {
     require(is_own || !state.knows_key(keys[1]), Code::KeyExists)
 }
 
-/// Verifies the proofs of possession for the node's ledger and cosigner keys.
+/// Verifies the proofs of possession for the node's envelope-signing and checkpoint-signing keys.
 fn check_proofs(input: &Input<'_>, raft_id: u16, details: &Details) -> Outcome {
     let keys = keys_of(&details.keys);
     let is_proved = |key: &Key32, proof: &[u8; 64]| {

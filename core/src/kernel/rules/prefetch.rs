@@ -12,9 +12,10 @@ use crate::format::records::accounts_of;
 use crate::format::{EnvelopeView, Records};
 use crate::kernel::state::State;
 
-/// Records prefetched at a time: a few dozen loads, well within the L1 cache.
+/// Number of records whose accounts are prefetched at once, few enough to fit in the L1 cache.
 const WINDOW: usize = 32;
-/// Up to this many accounts (128 bytes each) fit in cache and need no prefetching.
+/// Prefetching is skipped with up to this many accounts (128 bytes each), as they fit in the CPU
+/// cache.
 const PREFETCH_MIN_ACCOUNTS: usize = 8_192;
 
 /// Tracks how far an envelope's accounts have been prefetched.

@@ -110,14 +110,15 @@ pub fn published_card(state: &State, id: Id16) -> Result<&Card, Code> {
     Ok(card)
 }
 
-/// Checks that the terms' rate card is in effect for the payee and has the model.
+/// Checks that the rate card in `terms` is the payee's, is in effect and has prices for the model.
 pub fn check_card(state: &State, input: &Input<'_>, terms: &Terms, payee: &Account) -> Outcome {
     let card = published_card(state, terms.card)?;
     check_in_force(card, payee, input.t)?;
     require(card.models.contains_key(&terms.model), Code::Unpriced)
 }
 
-/// Checks that a card is the payee's, is in its unit, and is in effect at time `t`.
+/// Checks that a rate card belongs to the payee, uses the payee account's unit, and is in effect at
+/// time `t`.
 pub fn check_in_force(card: &Card, payee: &Account, t: u64) -> Outcome {
     require(payee.owner == card.owner, Code::NotProvider)?;
     require(payee.unit == card.unit, Code::UnitMismatch)?;
@@ -160,7 +161,7 @@ pub enum Prices<'a> {
 pub struct Agreed<'a> {
     pub prices: Prices<'a>,
     pub model: Id16,
-    /// The time that selects among time-of-week prices.
+    /// The time used to choose between prices that vary by time of week.
     pub at_ns: u64,
 }
 
@@ -223,7 +224,8 @@ struct Query<'a> {
 }
 
 impl Query<'_> {
-    /// Returns a meter's price, following at most one SAME_AS reference.
+    /// Returns a meter's price. If its line says SAME_AS another meter, follows that link, but only
+    /// once.
     fn price_of(&self, meter: Id16) -> Result<u128, Code> {
         let line = self.line_of(meter).ok_or(Code::Unpriced)?;
         if line.flags & flag::SAME_AS == 0 {
@@ -234,7 +236,8 @@ impl Query<'_> {
         Ok(target.price)
     }
 
-    /// Returns the most specific applicable line for a meter, with the highest threshold.
+    /// Returns the most specific price line that applies to a meter, preferring the highest context
+    /// length threshold.
     fn line_of(&self, meter: Id16) -> Option<&PriceLine> {
         let places = places(self.tier, self.region);
         let at = |&(tier, region): &(Id16, Id16)| (self.model, meter, tier, region);

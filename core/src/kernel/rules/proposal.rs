@@ -10,7 +10,8 @@ use crate::kernel::state::State;
 
 const ORDER_PREFIX: &[u8] = b"tallystick/order/v1\0";
 
-/// Executes UPGRADE, which succeeds only if it is the record that switched the rules.
+/// Executes UPGRADE. The record succeeds only if it caused the switch of rules version at the start
+/// of its block.
 ///
 /// The switch itself happens at the start of the block.
 pub fn upgrade(state: &State, input: &Input<'_>) -> Outcome {

@@ -20,7 +20,7 @@ use crate::verify::{verify_strict, Item};
 /// Size of an encoded quote's fixed fields, before its lines.
 const HEAD_BYTES: usize = 112;
 const SIGNATURE_BYTES: usize = 64;
-/// The key stored for quotes that were redeemed before rules version 3.
+/// Placeholder for the signing key of quotes that were used before rules version 3.
 const NO_KEY: Key32 = [0; 32];
 pub const MAX_QUOTE_CONTS: u16 = 14;
 
@@ -92,7 +92,8 @@ pub fn parse_named(rest: &[u8], ledger_id: &Hash32, id: Id16) -> Result<Option<B
     Ok(Some(Box::new(offer)))
 }
 
-/// Resolves a record's prices. Returns the quote, or `None` for a rate card or flat hold.
+/// Looks up the prices that a record uses. Returns its quote, or `None` if it uses a rate card or a
+/// fixed amount.
 #[inline]
 pub fn existing(
     state: &State,
@@ -171,7 +172,8 @@ fn signed(
     })
 }
 
-/// Checks that a quote is the payee's, is in its unit, and is valid at time `t`.
+/// Checks that a quote was issued by the payee, uses the payee account's unit, and is valid at time
+/// `t`.
 pub fn check_in_force(quote: &Quote, payee: &Account, t: u64) -> Outcome {
     require(payee.owner == quote.provider, Code::NotProvider)?;
     require(payee.unit == quote.unit, Code::UnitMismatch)?;

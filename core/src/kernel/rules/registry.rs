@@ -10,7 +10,7 @@ use crate::format::{
 use crate::kernel::rows::{Account, Key, Name, Slot};
 use crate::kernel::state::State;
 
-/// Number of text bytes that fit in a NAME's head record.
+/// Number of text bytes that fit in a NAME record itself, before any CONT records.
 const HEAD_TEXT_BYTES: usize = 64;
 
 /// Executes PRINCIPAL, which registers a principal and its first key.

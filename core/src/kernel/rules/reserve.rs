@@ -26,7 +26,7 @@ struct Asked {
     payee: Id16,
     maximum: u128,
     expires_at_ns: u64,
-    /// The pricing terms, or `None` for a flat hold.
+    /// The pricing terms, or `None` if no rate card or quote prices the hold.
     terms: Option<Terms>,
     offer: Option<Box<Offer>>,
     /// The cross-ledger destination, if any.
@@ -34,7 +34,7 @@ struct Asked {
 }
 
 impl Asked {
-    /// Returns the maximum debt allowed above the hold's maximum.
+    /// Returns the maximum debt that captures may create above the hold's maximum.
     fn debt(&self) -> u128 {
         self.terms.as_ref().map_or(0, |terms| terms.debt_limit)
     }
@@ -152,7 +152,8 @@ fn check_accounts(state: &State, input: &Input<'_>, asked: &Asked, deal: &Deal) 
     require(!state.owes(deal.payer, deal.payee), Code::ClaimOpen)
 }
 
-/// Checks that the prices are in effect and the mandate and quote cover the hold.
+/// Checks that the rate card or quote is in effect, and that the hold fits within the caps of any
+/// mandate and quote.
 #[inline]
 fn check_prices(state: &State, input: &Input<'_>, asked: &Asked, deal: &Deal) -> Outcome {
     let Some(terms) = &asked.terms else {

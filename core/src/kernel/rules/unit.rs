@@ -183,7 +183,8 @@ pub fn credit_limit(state: &mut State, input: &Input<'_>) -> Outcome {
     Ok(())
 }
 
-/// Sets the highest maximum debit that an account of a deferred unit may join with.
+/// Sets the issuer's upper bound on the maximum net debit that an account may choose when it joins
+/// netting.
 ///
 /// An existing member's maximum is lowered to match.
 fn admit(state: &mut State, unit: Slot, slot: Slot, highest: u128) {

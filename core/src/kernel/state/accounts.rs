@@ -118,7 +118,7 @@ impl State {
         slot
     }
 
-    /// Returns an account for modification, adding an undo entry and a history posting.
+    /// Returns an account for modification, adding an undo entry and a history index entry.
     #[inline]
     pub fn account_mut(&mut self, slot: Slot) -> &mut Account {
         self.gather.touch(slot);

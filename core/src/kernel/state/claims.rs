@@ -53,7 +53,7 @@ impl State {
         [row.payer, row.payee].map(|account| self.accounts.get(account).owner)
     }
 
-    /// Sets the amount charged beyond what a hold covered, with an undo entry.
+    /// Sets the total charged to a hold in excess of its reserved funds, with an undo entry.
     pub fn set_beyond(&mut self, terms: Slot, beyond: u128) {
         let row = self.terms.get_mut(terms);
         let old = row.beyond;

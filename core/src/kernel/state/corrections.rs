@@ -34,7 +34,8 @@ impl State {
         self.journal.note(|| Undo::DisputePut(sequence, old));
     }
 
-    /// Inserts a dispute without an undo entry. `since` is its netting window, or 0.
+    /// Inserts a dispute without an undo entry. `since` is the netting window in which it was first
+    /// indexed, or 0.
     pub fn enter_dispute(&mut self, row: Dispute, since: u64) {
         let sequence = row.cited.sequence;
         self.payer_principal(row.cited.payer).dispute_count += 1;
@@ -51,7 +52,8 @@ impl State {
         self.disputes.insert(sequence, row);
     }
 
-    /// Removes a dispute and returns it with the window it has waited since, or 0.
+    /// Removes a dispute and returns it with the netting window in which it was first indexed, or
+    /// 0.
     pub fn remove_dispute(&mut self, sequence: u64) -> Option<(Dispute, u64)> {
         let row = self.disputes.remove(&sequence)?;
         self.payer_principal(row.cited.payer).dispute_count -= 1;
@@ -72,7 +74,8 @@ impl State {
         self.netting.get_mut(&unit)
     }
 
-    /// Returns whether a cut-off has rolled the dispute over into a later window.
+    /// Returns whether the dispute was carried over to a later netting window when its own window
+    /// closed.
     pub fn is_rolled(&self, row: &Dispute) -> bool {
         let unit = self.deferred_unit_of(row);
         let netting = unit.and_then(|unit| self.netting.get(&unit));

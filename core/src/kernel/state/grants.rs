@@ -1,4 +1,5 @@
-//! State mutations and invariants for grants, lists, shares and relations.
+//! State mutations and invariants for grants, their allowlists, their shares of holds and
+//! related-party declarations.
 
 use super::journal::{GrantUndo, Undo};
 use super::tables::State;
@@ -191,7 +192,8 @@ impl State {
             && grant.earmarks.lists().iter().all(has_list)
     }
 
-    /// Returns whether every grant that still funds the hold is allowed to.
+    /// Returns whether the hold meets the restrictions (provider, model, region) of every grant
+    /// that still funds it.
     ///
     /// Relations are ignored, because they apply only when a hold is placed.
     fn pays_within_earmarks(&self, hold: &Hold, shares: &Shares) -> bool {

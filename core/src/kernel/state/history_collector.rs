@@ -1,4 +1,4 @@
-//! Collects history postings while blocks are applied.
+//! Collects entries for the account history index while blocks are applied.
 //!
 //! Every account change goes through `State::account_mut` or `State::insert_account`, which add the
 //! posting, so new rules need no extra code. `rules/affected_accounts.rs` covers records that
@@ -7,7 +7,7 @@
 use crate::history::{posting, search_postings, tag, Chunk, Search, MAX_CHUNK_RECORDS};
 use crate::kernel::rows::Slot;
 
-/// Collects a posting for each account that a record affects.
+/// Collects a history index entry ("posting") for each account that a record affects.
 #[derive(Default)]
 pub struct Gather {
     /// Whether postings are collected for the current block.
@@ -15,15 +15,15 @@ pub struct Gather {
     plan: Option<Plan>,
     /// The sequence number that posting offsets are relative to.
     first_sequence: u64,
-    /// Offset of the current envelope's first record.
+    /// Offset of the current envelope's first record from `first_sequence`.
     envelope_place: u32,
-    /// Offset of the current record.
+    /// Offset of the current record from `first_sequence`.
     place: u32,
     tag: u8,
     postings: Vec<u64>,
 }
 
-/// Where collection starts and how postings are divided into chunks.
+/// The sequence number at which history collection starts, and how entries are divided into chunks.
 struct Plan {
     /// The first sequence number to collect postings for.
     since: u64,
@@ -54,7 +54,8 @@ impl Gather {
         })
     }
 
-    /// Removes and returns the postings before `next_sequence`, if any records are covered.
+    /// Removes and returns the history entries before `next_sequence`, or `None` if that range has
+    /// no records.
     pub fn take(&mut self, next_sequence: u64) -> Option<Chunk> {
         let is_complete = self.is_full(next_sequence);
         let plan = self.plan.as_mut()?;
@@ -94,14 +95,15 @@ impl Gather {
         }
     }
 
-    /// Attributes the following postings to record `index` of the envelope, with `tag`.
+    /// Assigns subsequent history entries to record `index` of the envelope, and gives them `tag`.
     #[inline]
     pub fn at(&mut self, index: u32, tag: u8) {
         self.place = self.envelope_place.wrapping_add(index);
         self.tag = tag;
     }
 
-    /// Attributes the following postings to the expiry sweep before record `index`.
+    /// Assigns subsequent history entries to the expiries that are processed just before record
+    /// `index`.
     pub fn at_sweep(&mut self, index: u32) {
         self.at(index, tag::SWEPT);
     }

@@ -14,7 +14,8 @@ impl State {
         self.journal.note(|| Undo::HoldInserted(slot));
     }
 
-    /// Removes a hold and its terms, shares and destination, but not its schedule entries.
+    /// Removes a hold with its pricing terms, grant shares and destination. Does not remove it from
+    /// the deadline queues.
     pub fn remove_hold(&mut self, slot: Slot) {
         let Hold {
             terms,
@@ -34,7 +35,8 @@ impl State {
         self.holds.remove(slot);
     }
 
-    /// Stores which record on the other ledger paid a destination. Called only once.
+    /// Stores which record on the other ledger delivered a cross-ledger hold's payment. Called once
+    /// per hold.
     pub fn set_delivered(&mut self, destination: Slot, delivered: u64) {
         self.destinations.get_mut(destination).delivered = delivered;
         self.journal.note(|| Undo::Delivered(destination));
@@ -82,7 +84,8 @@ impl State {
         }
     }
 
-    /// Starts an expired hold's grace period, in which it still counts against limits.
+    /// Starts the period in which an expired hold can still be captured and still counts against
+    /// spending limits.
     pub fn begin_grace(&mut self, slot: Slot) {
         let hold = *self.holds.get(slot);
         self.reduce_held_usage(hold.id, hold.payer, 0);
@@ -91,7 +94,7 @@ impl State {
         }
     }
 
-    /// Releases the limit usage of the part of an ended hold that was never charged.
+    /// Subtracts the uncharged part of an ended hold from the usage of its spending limits.
     pub fn release_uncharged_usage(&mut self, slot: Slot) {
         let hold = *self.holds.get(slot);
         if self.is_marked(&hold) {
@@ -137,7 +140,7 @@ impl State {
         self.enter_channel(slot);
     }
 
-    /// Adds a channel to the schedule and counter for its current status.
+    /// Adds a channel to the deadline queue and the counter that match its status.
     pub fn enter_channel(&mut self, slot: Slot) {
         let channel = *self.channels.get(slot);
         match channel.status {
@@ -152,7 +155,7 @@ impl State {
         }
     }
 
-    /// Removes a channel from the schedule and counter for its current status.
+    /// Removes a channel from the deadline queue and the counter that match its status.
     pub fn leave_channel(&mut self, slot: Slot) {
         let channel = *self.channels.get(slot);
         match channel.status {

@@ -45,7 +45,8 @@ pub enum Undo {
     /// The cited sequence number, and the previous row with its netting window.
     DisputePut(u64, Option<(Dispute, u64)>),
     LimitPut(LimitKey, Option<Limit>),
-    /// The payer's principal, the mark's key and its previous value.
+    /// The payer's principal, the (hold or channel ID, limit) key, and the previous amount counted
+    /// against that limit.
     MarkPut(Slot, (Id16, LimitKey), Option<Mark>),
     ZonePut(Id16, Option<Box<Zone>>),
     /// The principal and its previous pending recovery.
@@ -74,14 +75,15 @@ pub enum NettingUndo {
     /// The unit, and the previous debts of the open and the closed window.
     RolledOver(Slot, Box<[Pairs; 2]>),
     PositionsSet(Slot, Vec<Position>),
-    /// The unit, the closed window, and the old settled window that was evicted.
+    /// The unit, the window that was settled, and the oldest settled window if it was evicted to
+    /// make room.
     WindowSettled(Slot, Box<ClosedWindow>, Option<SettledWindow>),
 }
 
 pub enum ClaimUndo {
     /// The claim's ID and previous row.
     Put(Id16, Option<Claim>),
-    /// The slot of a hold's terms and their previous `beyond` amount.
+    /// The slot of a hold's pricing terms, and the previous total charged in excess of the hold.
     BeyondSet(Slot, u128),
 }
 
@@ -90,13 +92,14 @@ pub enum GrantUndo {
     Inserted(Slot),
     Changed(Slot, GrantLife),
     SharesChanged(Slot, Shares),
-    /// The relation's key and its registrar.
+    /// The key of a related-party declaration, and the principal that made it.
     RelationInserted(RelationKey, Slot),
-    /// The relation's key, its registrar and the time at which it was declared.
+    /// The key of a related-party declaration, the principal that made it, and when it was made.
     RelationRemoved(RelationKey, Slot, u64),
 }
 
-/// The undo entries since `begin`, oldest first. Nothing is recorded while it is off.
+/// The undo entries recorded since `begin`, oldest first. Nothing is recorded before `begin` or
+/// after a commit or rollback.
 #[derive(Default)]
 pub struct Journal {
     pub(super) is_on: bool,

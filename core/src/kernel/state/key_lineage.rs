@@ -1,4 +1,5 @@
-//! Key lineage: rotation chains and the delegation tree between them.
+//! Tracks which keys replaced each other by rotation (a "rotation chain") and which keys delegated
+//! to which.
 //!
 //! A *line* is a key together with the keys that replaced it by rotation, and is identified by the
 //! slot of its first key. See "Key chains" in semantics.md.
@@ -18,7 +19,8 @@ impl State {
         }
     }
 
-    /// Iterates over a key's rotation chain and then each chain that delegated to it.
+    /// Iterates over the first key of `key`'s rotation chain, then over that of each key above it
+    /// in the delegation tree.
     pub fn chain_of(&self, key: Slot) -> impl Iterator<Item = Slot> + '_ {
         std::iter::successors(Some(self.line_of(key)), |&line| {
             let above = self.keys.get(line).parent;
@@ -26,7 +28,8 @@ impl State {
         })
     }
 
-    /// Returns whether a key is in rotation chain `line` or is delegated from it.
+    /// Returns whether `key` is the key `line`, replaced it by rotation, or was delegated from such
+    /// a key.
     pub fn is_within(&self, key: Slot, line: Slot) -> bool {
         // A plain loop for speed: KILL calls this for every key of a principal.
         let mut own = self.line_of(key);
@@ -51,7 +54,8 @@ impl State {
         keys.filter(|&slot| self.keys.get(slot).scope == Scope::Spend)
     }
 
-    /// Checks that every chain that `key` is delegated from has an active key at time `t`.
+    /// Checks that each key above `key` in the delegation tree is active at time `t` or has an
+    /// active replacement.
     #[cold]
     pub fn check_above(&self, key: Slot, t: u64) -> Result<(), Code> {
         let principal = self.keys.get(key).principal;

@@ -1,4 +1,4 @@
-//! State mutations for revoking keys and pruning ended ones.
+//! State mutations that revoke keys and delete revoked or expired keys.
 
 use super::journal::Undo;
 use super::tables::State;
@@ -32,7 +32,8 @@ impl State {
         }
     }
 
-    /// Returns a principal's prunable keys, and the one to prune first.
+    /// Returns a principal's revoked or expired keys that may be deleted, and the key to delete
+    /// first.
     ///
     /// A rotation chain's keys are prunable once neither it nor any chain delegated from it has an
     /// active key. Until then, its first key is kept, and the others are kept for a week after they

@@ -1,4 +1,5 @@
-//! State mutations and invariants for spending limits, marks and time zones.
+//! State mutations and invariants for spending limits, their usage by holds and channels, and time
+//! zones.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -35,13 +36,15 @@ impl State {
         old
     }
 
-    /// Inserts, replaces or removes a mark, with an undo entry.
+    /// Sets or removes the amount that a hold or channel counts against a limit, with an undo
+    /// entry.
     pub fn put_mark(&mut self, principal: Slot, key: (Id16, LimitKey), row: Option<Mark>) {
         let old = self.set_mark(principal, key, row);
         self.journal.note(|| Undo::MarkPut(principal, key, old));
     }
 
-    /// Inserts, replaces or removes a mark without an undo entry. Returns the old row.
+    /// Sets or removes the amount that a hold or channel counts against a limit, without an undo
+    /// entry. Returns the old row.
     pub fn set_mark(
         &mut self,
         principal: Slot,
@@ -88,7 +91,8 @@ impl State {
             .map(|((_, key), mark)| (*key, *mark))
     }
 
-    /// Removes a hold's or channel's marks and returns up to `rest` to each limit.
+    /// Stops tracking a hold's or channel's limit usage, and subtracts up to `rest` from each
+    /// limit's usage.
     #[inline]
     pub fn give_back(&mut self, pin: Id16, payer: Slot, rest: u128) {
         let principal = self.accounts.get(payer).owner;
@@ -101,7 +105,8 @@ impl State {
         }
     }
 
-    /// Lowers a hold's or channel's usage of `Held` limits to the `rest` still reserved.
+    /// Lowers what a hold or channel counts against limits on reserved funds (`Held`) to `rest`,
+    /// the amount still reserved.
     #[inline]
     pub fn reduce_held_usage(&mut self, pin: Id16, payer: Slot, rest: u128) {
         let principal = self.accounts.get(payer).owner;
@@ -200,7 +205,8 @@ impl State {
         );
     }
 
-    /// Returns the amount that a hold or channel reserves, or `None` if it may not have marks.
+    /// Returns the amount that a hold or channel still reserves, or `None` if it can no longer
+    /// count against limits.
     fn marked_rest(&self, pin: Id16) -> Option<u128> {
         if let Some(hold) = self.holds.find_row(pin) {
             return match hold.status {

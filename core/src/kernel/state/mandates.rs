@@ -33,7 +33,8 @@ impl State {
         self.terms_of(hold).map_or(ZERO_ID, |terms| terms.mandate)
     }
 
-    /// Returns whether an expired hold allows a late capture under the rules at its expiry.
+    /// Returns whether an expired hold may still be captured, under the rules version in effect
+    /// when it expired.
     pub fn allows_late_capture(&self, hold: &Hold) -> bool {
         hold.allows_late_capture(self.terms_of(hold), &self.rules_at(hold.expires_at_ns))
     }

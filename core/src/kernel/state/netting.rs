@@ -67,7 +67,8 @@ impl State {
         self.netting_mut(unit).set_member(account, member)
     }
 
-    /// Sets the highest maximum debit that the issuer allows for an account.
+    /// Sets the issuer's upper bound on the maximum net debit that an account may choose in
+    /// netting.
     pub fn put_admission(&mut self, account: Id16, highest: u128) {
         let before = self.admissions.insert(account, highest);
         self.journal
@@ -81,7 +82,8 @@ impl State {
         };
     }
 
-    /// Returns the nonzero net positions, sorted by account ID, from each member's totals.
+    /// Computes the nonzero net positions from each member's totals, and returns them sorted by
+    /// account ID.
     ///
     /// `sides` returns (total owed, total due) for a debt matrix index.
     pub fn positions_in(
@@ -105,7 +107,8 @@ impl State {
         positions
     }
 
-    /// Computes how a cut-off at time `t` splits the open window's debts.
+    /// Computes which debts would be settled and which held back by disputes if the netting window
+    /// closed at time `t`.
     pub fn cut(&mut self, unit: Slot, t: u64) -> Cut {
         let may_return = self.journal.is_on;
         let netting = self.netting_mut(unit);
@@ -113,7 +116,8 @@ impl State {
         netting.waiting.cut(&netting.open, may_return)
     }
 
-    /// Closes the open window and opens the next one with the held-back debts.
+    /// Closes the open netting window and opens the next, which starts with the debts held back by
+    /// disputes.
     pub fn cut_off(&mut self, unit: Slot, (sequence, t): (u64, u64), cut: Cut) {
         let netting = self.netting_mut(unit);
         let short = cut.short.iter().map(|&(debtor, creditor, left)| {

@@ -22,7 +22,7 @@ impl NodeRow {
     }
 }
 
-/// Splits a node's keys into transport identity, ledger key and cosigner key.
+/// Splits a node's keys into its TLS identity, envelope-signing key and checkpoint-signing key.
 pub fn keys_of(keys: &[u8; 96]) -> [Key32; 3] {
     std::array::from_fn(|part| array_at(keys, 32 * part))
 }

@@ -40,7 +40,8 @@ impl State {
         found.len()
     }
 
-    /// Returns the rules for something that ended at `ns`: version 2 if before the upgrade.
+    /// Returns the rules that were in effect at time `ns`. Any time before the upgrade to version 3
+    /// gives version 2.
     pub fn rules_at(&self, ns: u64) -> Rules {
         match &self.third_version {
             Some(third) if ns < third.since_ns => Rules::SECOND,
@@ -66,7 +67,8 @@ impl State {
         self.principals.get(principal).kind == PrincipalType::Operator
     }
 
-    /// Returns the pending proposal for a record digest, with its key.
+    /// Returns the pending proposal whose record has this digest, with its key in the proposal
+    /// table.
     pub fn order_of(&self, digest: &Hash32) -> Option<(u64, &Order)> {
         let mut waiting = self.awaited.iter();
         waiting

@@ -56,7 +56,7 @@ impl State {
         }
     }
 
-    /// Releases the limit usage of expired holds whose grace period has ended.
+    /// Stops counting expired holds against spending limits once they can no longer be captured.
     fn release_usage_after_grace(&mut self, genesis: &Genesis, t0: u64) {
         for _ in 0..MAX_PRUNED_ROWS {
             let expired_ns = self.in_grace.next_ns();
@@ -98,7 +98,7 @@ impl State {
         }
     }
 
-    /// Prunes stale drafts and long-superseded cards, each with all of its lines.
+    /// Prunes old draft and superseded rate cards, together with their price lines.
     fn prune_cards(&mut self, t0: u64) {
         let mut removed = 0;
         while removed < MAX_PRUNED_ROWS && self.forgettable.next_ns() < t0 {
@@ -183,7 +183,8 @@ impl State {
         }
     }
 
-    /// Prunes settled grants that can no longer receive refunds. Their accounts remain.
+    /// Prunes ended grants that have no funds on hold and can no longer receive refunds. Their
+    /// accounts remain.
     fn prune_grants(&mut self, t0: u64) {
         for _ in 0..MAX_PRUNED_ROWS {
             let settled = u128::from(self.settled.next_ns());

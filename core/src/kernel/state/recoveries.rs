@@ -7,14 +7,15 @@ use crate::format::{Key32, Scope};
 use crate::kernel::rows::{broken, Key, Recovery, Slot};
 
 impl State {
-    /// Returns whether a key is registered, awaiting recovery, or has been pruned.
+    /// Returns whether a key is registered, was registered and later pruned, or is the new key of a
+    /// pending recovery.
     pub fn knows_key(&self, key: Key32) -> bool {
         self.keys.find(key).is_some()
             || self.recoveries.by_key.contains_key(&key)
             || self.forgotten_keys.contains(&half_of(&key))
     }
 
-    /// Returns a principal's number of keys, including one from a pending recovery.
+    /// Returns a principal's number of keys, including the new key of a pending key recovery.
     pub fn key_count(&self, principal: Slot) -> usize {
         let coming = usize::from(self.recovery_of(principal).is_some());
         self.principals.get(principal).keys.len() + coming
@@ -53,7 +54,8 @@ impl State {
         old
     }
 
-    /// Completes due recoveries by revoking all OWNER keys and adding the new one.
+    /// Completes each key recovery whose delay has ended: revokes the principal's OWNER keys and
+    /// adds the new key.
     ///
     /// Processes at most `budget` of them, decrementing it for each.
     #[cold]

@@ -45,13 +45,14 @@ pub struct State {
     pub references: Window<Reference>,
     /// Retention settings for idempotency keys, if operators have changed them.
     pub reference_window: Option<ReferenceWindowRow>,
-    /// Corrections by cited sequence number, and therefore in time order.
+    /// Corrections, keyed by the original payment's sequence number and so ordered by payment time.
     pub corrections: BTreeMap<u64, Correction>,
     pub disputes: BTreeMap<u64, Dispute>,
     pub limits: BTreeMap<LimitKey, Limit>,
     /// Index of limits by principal.
     pub limit_owners: BTreeSet<(Slot, LimitKey)>,
-    /// Limit usage by hold or channel ID and limit.
+    /// The amount that each hold or channel counts against each limit, keyed by (hold or channel
+    /// ID, limit).
     pub marks: BTreeMap<(Id16, LimitKey), Mark>,
     pub zones: BTreeMap<Id16, Zone>,
     /// Index of disputes: (principal, cited sequence number) for both parties.
@@ -70,7 +71,8 @@ pub struct State {
     /// Ended claims by (end time, ID).
     pub ended_claims: BTreeSet<(u64, Id16)>,
     pub recoveries: Recoveries,
-    /// The highest maximum debit that the issuer allows, by account ID.
+    /// By account ID, the issuer's upper bound on the maximum net debit that the account may choose
+    /// in netting.
     pub admissions: BTreeMap<Id16, u128>,
     /// The last 16 bytes of each pruned key, which prevent its reuse (table 37).
     pub forgotten_keys: BTreeSet<Id16>,
@@ -80,7 +82,8 @@ pub struct State {
     pub nodes: BTreeMap<u64, NodeRow>,
     /// The operator quorum, if it has been changed since genesis.
     pub quorum: Option<QuorumRow>,
-    /// TLS authorities: certificate hash to the sequence number that added it.
+    /// Maps each TLS certificate authority's certificate hash to the sequence number of the record
+    /// that added it.
     pub authorities: BTreeMap<Hash32, u64>,
     pub operators: Vec<Slot>,
     /// (owner, kind, text hash) of each name, to reject duplicates.
@@ -90,9 +93,9 @@ pub struct State {
     pub expiries: Schedule,
     /// Ended holds, sorted by (`ended_at_ns`, `expires_at_ns`, ID).
     pub ended: VecDeque<Slot>,
-    /// Expired holds that still count against limits because they allow a late capture.
+    /// Expired holds that can still be captured, and so still count against spending limits.
     pub in_grace: Schedule,
-    /// Closing channels by the end of their challenge period.
+    /// Channels that are closing, ordered by their deadline for redeeming vouchers.
     pub closings: Schedule,
     /// Closed channels by closing time.
     pub closed: Schedule,
@@ -102,10 +105,10 @@ pub struct State {
     pub lists: Table<List>,
     pub grants: Table<Grant>,
     pub shares: Table<Shares>,
-    /// The time at which each relation was declared.
+    /// The time at which each related-party declaration was made.
     pub relations: BTreeMap<RelationKey, u64>,
     pub grant_expiries: Schedule,
-    /// Settled grants by settlement time.
+    /// Ended grants with no funds left on hold, ordered by when they reached that state.
     pub settled: Schedule,
     /// Query-only index of mandate, claim, grant, list and quote IDs by (table, principal).
     pub parties: BTreeSet<((u16, Slot), Id16)>,
@@ -113,16 +116,18 @@ pub struct State {
     pub accounts_of_owners: Roll,
     /// Query-only index of account IDs by unit.
     pub accounts_of_units: Roll,
-    /// Members and disputes that netting has visited in this block, by issuer. Transient.
+    /// By issuer, the number of members and disputes that netting has processed in the current
+    /// block. Not persisted.
     pub netted: HashMap<Slot, usize>,
-    /// Searches for a prunable key in this block, by principal. Transient.
+    /// By principal, the number of searches for an old key to prune in the current block. Not
+    /// persisted.
     pub key_searches: HashMap<Slot, usize>,
     /// Number of records in the current block. Transient.
     pub block_record_count: u32,
     /// Whether the current block has changed a node or TLS authority. Transient.
     pub has_new_nodes: bool,
     pub journal: Journal,
-    /// Collects history postings. Not part of the replicated state.
+    /// Collects entries for the account history index. Not part of the replicated state.
     pub gather: Gather,
 }
 
@@ -140,7 +145,7 @@ impl State {
         moment_ns < self.min_next_timestamp_ns
     }
 
-    /// Returns a hold's pricing terms, or `None` for a flat hold.
+    /// Returns a hold's pricing terms, or `None` if no rate card or quote prices the hold.
     pub fn terms_of(&self, hold: &Hold) -> Option<&Terms> {
         (hold.terms != Slot::MAX).then(|| self.terms.get(hold.terms))
     }

@@ -14,7 +14,7 @@ use crate::kernel::rules::kernel::Kernel;
 
 create_exception!(tallystick_core, HistoryGapError, PyValueError);
 
-/// Collects account history postings as a kernel applies blocks.
+/// Collects entries for the account history index as a kernel applies blocks.
 #[pyclass(name = "KernelHistory", module = "tallystick_core", frozen)]
 pub struct PyKernelHistory {
     kernel: Py<PyKernel>,

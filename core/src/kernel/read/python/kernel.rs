@@ -43,10 +43,10 @@ fn optional_id(bytes: Option<&[u8]>) -> PyResult<Option<Id16>> {
     bytes.map(|id| array(id, "an id")).transpose()
 }
 
-/// Maximum rows read per lock acquisition, which takes under a millisecond.
+/// Maximum number of rows read while holding the lock once. Reading them takes under 1 ms.
 const ROWS_PER_LOCK: usize = 1024;
 
-/// Checks that `keys` is a whole number of the table's keys. Returns the key size.
+/// Checks that the length of `keys` is a multiple of the table's key size, and returns that size.
 fn check_keys(table: u16, keys: &[u8]) -> PyResult<usize> {
     let size = KEY_BYTES.get(usize::from(table)).copied().unwrap_or(0);
     if size == 0 {
@@ -141,7 +141,7 @@ impl PyKernel {
         Ok(PySnapshot::of(kernel, status))
     }
 
-    /// Batch-verifies the block's vouchers without the lock, then applies the block.
+    /// Batch-verifies the block's vouchers before taking the kernel lock, then applies the block.
     #[pyo3(signature = (block, threads = 1, citations = None))]
     fn apply(
         &self,

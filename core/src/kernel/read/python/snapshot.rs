@@ -10,7 +10,7 @@ use pyo3::types::PyBytes;
 use crate::kernel::read::query::KernelStatus;
 use crate::kernel::rules::kernel::Kernel;
 
-/// Chunk size of a serialized snapshot. Copying one holds the GIL for under 1 ms.
+/// Size of each chunk of a serialized snapshot. Copying a chunk holds the GIL for under 1 ms.
 const PIECE_BYTES: usize = 1 << 20;
 
 /// A frozen copy of the kernel's state. It can be hashed or serialized only once.
