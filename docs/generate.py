@@ -17,8 +17,8 @@ from typing import Final
 
 from tallystick_ledger import records, state_rows
 from tallystick_ledger.codes import Code
-from tallystick_ledger.encoding.layout import Field, Layout
-from tallystick_ledger.state_rows.readers import READERS
+from tallystick_ledger.encoding.binary_layout import Field, Layout
+from tallystick_ledger.state_rows.read_permissions import READERS
 from tallystick_node.clients.access import RULES, Rule, Token
 
 PAGES: Final = tuple(sorted(Path(__file__).parent.rglob("*.md")))

@@ -36,15 +36,15 @@ grpc_gevent.init_gevent()
 from locust import LoadTestShape, User, constant_throughput, events, task  # noqa: E402
 
 from tallystick_loadtests.errors import BenchError  # noqa: E402
-from tallystick_loadtests.outcome import header_digests  # noqa: E402
+from tallystick_loadtests.response_counts import header_digests  # noqa: E402
 from tallystick_loadtests.swarm.client import NotAcceptedError, SwarmClient  # noqa: E402
 from tallystick_loadtests.swarm.directory import (  # noqa: E402
     DIRECTORY_VARIABLE,
     LoadDirectory,
     Told,
 )
+from tallystick_loadtests.swarm.envelope_pool import Pool, bulk_pool, single_pool  # noqa: E402
 from tallystick_loadtests.swarm.local_cluster import TemporaryCluster  # noqa: E402
-from tallystick_loadtests.swarm.pool import Pool, bulk_pool, single_pool  # noqa: E402
 
 BULKS_PER_USER_PER_S = 1.0
 

@@ -11,7 +11,7 @@ from typing import Any, Final
 from tallystick_ledger.limits import ID_BYTES
 from tallystick_ledger.records import LimitTarget
 from tallystick_ledger.state_rows import ROW_TYPES, LimitRow, Row, Table
-from tallystick_ledger.state_rows.readers import READERS, Readers
+from tallystick_ledger.state_rows.read_permissions import READERS, Readers
 
 # The table that each field refers to, for paths that continue past the field.
 _NAMED: Final = {

@@ -34,7 +34,7 @@ RULES: tuple[Rule, ...] = (
     text_rules.whitespace,
 )
 
-LEDGER = "ledger/tallystick_ledger/spec/money.py"
+LEDGER = "ledger/tallystick_ledger/spec/transfer.py"
 NODE = "node/tallystick_node/storage/store.py"
 SHELL = "node/tallystick_node/consensus/shell.py"
 SDK = "client/tallystick/client.py"

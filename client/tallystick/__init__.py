@@ -24,7 +24,7 @@ os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "false")
 _NAMES: Final = {
     "tallystick.async_client": "AsyncClient",
     "tallystick.cross_ledger.introductions": "Introduction",
-    "tallystick.cross_ledger.offers": "RouteOffer",
+    "tallystick.cross_ledger.route_offers": "RouteOffer",
     "tallystick.cross_ledger.payments": "BegunPayment BridgedPayment Route",
     "tallystick.resources.channels": "Channel Redeemed",
     "tallystick.holding.blocking_hold": "BlockingHold",
@@ -57,7 +57,7 @@ _NAMES: Final = {
     "tallystick.holding.reservation": "Hold Reservation",
     "tallystick.holding.pricing": "Priced",
     "tallystick.keys.keyfile": "KeyFile Signer new_key_file read_key_file write_key_file",
-    "tallystick.reading.market": "ListedCard Listing Offer RegisteredName",
+    "tallystick.reading.price_comparison": "ListedCard Listing Offer RegisteredName",
     "tallystick.reading.netting_state": "NettingState",
     "tallystick.resources.price_lists": "PublishedCard",
     "tallystick.reading.node_status": "NodeStatus",
@@ -71,7 +71,7 @@ _NAMES: Final = {
     "tallystick.prices.usage": "Usage parse_usage",
     "tallystick.profile": "Profile",
     "tallystick.off_ledger.quotes": "Quote make_quote",
-    "tallystick.reading.reads": "EnvelopeInfo Presence",
+    "tallystick.reading.read_requests": "EnvelopeInfo Presence",
     "tallystick.reading.audit_log": "AuditRead OperatorAct ReadsPage",
     "tallystick.results": "Created Receipt RecordResult",
     "tallystick.transport.retry": "Surroundings",
@@ -79,7 +79,7 @@ _NAMES: Final = {
     "tallystick.resources.limits": "LimitOf",
     "tallystick.resources.proposals": "Order",
     "tallystick.resources.rules": "RulesState",
-    "tallystick.transport.stream": "MessageOutcome SubmitStream",
+    "tallystick.transport.bulk_submit_stream": "MessageOutcome SubmitStream",
     "tallystick.off_ledger.vouchers": "Voucher",
     "tallystick.x402": "X402Offer X402Payment X402Scheme",
     "tallystick_ledger.proofs.cross_ledger": "Crossing reference_of verify_crossing",
@@ -90,7 +90,7 @@ _NAMES: Final = {
         NameId PrincipalId PublicKey SequenceNumber TimestampNs UnitId
     """,
     "tallystick_ledger.signing.keys": "SigningKey",
-    "tallystick_ledger.proofs.notes": "Note",
+    "tallystick_ledger.proofs.signed_notes": "Note",
     "tallystick_ledger.proofs.receipts": "SignedReceipt",
     "tallystick_ledger.records": """
         Approval Capture CaptureSource CardTerms CorrectionReason Destination Kind LimitTarget
@@ -102,7 +102,7 @@ _NAMES: Final = {
         AccountFlags AccountRow CardRow ChannelRow ClaimRow CorrectionRow DestinationRow DisputeRow
         HoldRow HoldStatus KeyRow KeyStatus LimitRow MandateRow RecoveryRow TermsRow UnitRow ZoneRow
     """,
-    "tallystick_ledger.zones": "ZoneTable",
+    "tallystick_ledger.time_zones": "ZoneTable",
 }
 _HOMES: Final = {name: module for module, names in _NAMES.items() for name in names.split()}
 

@@ -7,10 +7,10 @@ from tallystick.building.references import reference_number as reference_number
 from tallystick.client import BlockingStream as BlockingStream
 from tallystick.client import Client as Client
 from tallystick.cross_ledger.introductions import Introduction as Introduction
-from tallystick.cross_ledger.offers import RouteOffer as RouteOffer
 from tallystick.cross_ledger.payments import BegunPayment as BegunPayment
 from tallystick.cross_ledger.payments import BridgedPayment as BridgedPayment
 from tallystick.cross_ledger.payments import Route as Route
+from tallystick.cross_ledger.route_offers import RouteOffer as RouteOffer
 from tallystick.environment import Environment as Environment
 from tallystick.errors import AccessDenied as AccessDenied
 from tallystick.errors import AccountNotFound as AccountNotFound
@@ -139,14 +139,14 @@ from tallystick.reading.history import HistoryFilter as HistoryFilter
 from tallystick.reading.history import HistoryRecord as HistoryRecord
 from tallystick.reading.history import Outcome as Outcome
 from tallystick.reading.history import RecordPage as RecordPage
-from tallystick.reading.market import ListedCard as ListedCard
-from tallystick.reading.market import Listing as Listing
-from tallystick.reading.market import Offer as Offer
-from tallystick.reading.market import RegisteredName as RegisteredName
 from tallystick.reading.netting_state import NettingState as NettingState
 from tallystick.reading.node_status import NodeStatus as NodeStatus
-from tallystick.reading.reads import EnvelopeInfo as EnvelopeInfo
-from tallystick.reading.reads import Presence as Presence
+from tallystick.reading.price_comparison import ListedCard as ListedCard
+from tallystick.reading.price_comparison import Listing as Listing
+from tallystick.reading.price_comparison import Offer as Offer
+from tallystick.reading.price_comparison import RegisteredName as RegisteredName
+from tallystick.reading.read_requests import EnvelopeInfo as EnvelopeInfo
+from tallystick.reading.read_requests import Presence as Presence
 from tallystick.reading.reused_references import ReferenceUse as ReferenceUse
 from tallystick.reading.reused_references import RepeatedReference as RepeatedReference
 from tallystick.resources.channels import Channel as Channel
@@ -160,9 +160,9 @@ from tallystick.resources.rules import RulesState as RulesState
 from tallystick.results import Created as Created
 from tallystick.results import Receipt as Receipt
 from tallystick.results import RecordResult as RecordResult
+from tallystick.transport.bulk_submit_stream import MessageOutcome as MessageOutcome
+from tallystick.transport.bulk_submit_stream import SubmitStream as SubmitStream
 from tallystick.transport.retry import Surroundings as Surroundings
-from tallystick.transport.stream import MessageOutcome as MessageOutcome
-from tallystick.transport.stream import SubmitStream as SubmitStream
 from tallystick.x402 import X402Offer as X402Offer
 from tallystick.x402 import X402Payment as X402Payment
 from tallystick.x402 import X402Scheme as X402Scheme
@@ -187,8 +187,8 @@ from tallystick_ledger.ids import UnitId as UnitId
 from tallystick_ledger.proofs.cross_ledger import Crossing as Crossing
 from tallystick_ledger.proofs.cross_ledger import reference_of as reference_of
 from tallystick_ledger.proofs.cross_ledger import verify_crossing as verify_crossing
-from tallystick_ledger.proofs.notes import Note as Note
 from tallystick_ledger.proofs.receipts import SignedReceipt as SignedReceipt
+from tallystick_ledger.proofs.signed_notes import Note as Note
 from tallystick_ledger.records import Approval as Approval
 from tallystick_ledger.records import Capture as Capture
 from tallystick_ledger.records import CaptureSource as CaptureSource
@@ -231,6 +231,6 @@ from tallystick_ledger.state_rows import RecoveryRow as RecoveryRow
 from tallystick_ledger.state_rows import TermsRow as TermsRow
 from tallystick_ledger.state_rows import UnitRow as UnitRow
 from tallystick_ledger.state_rows import ZoneRow as ZoneRow
-from tallystick_ledger.zones import ZoneTable as ZoneTable
+from tallystick_ledger.time_zones import ZoneTable as ZoneTable
 
 __version__: str

@@ -26,13 +26,13 @@ from tallystick.errors import OutcomeUnknown, TallystickError
 from tallystick.keys.keyfile import Signer
 from tallystick.old_names import AsyncOldNames
 from tallystick.reading.node_status import NodeStatus
-from tallystick.reading.reads import EnvelopeInfo, envelope_request
+from tallystick.reading.read_requests import EnvelopeInfo, envelope_request
 from tallystick.resources.accounts import Accounts
 from tallystick.resources.audit_log import Trail
 from tallystick.resources.cards import Cards
 from tallystick.resources.channels import Channels
 from tallystick.resources.claims import Claims
-from tallystick.resources.confirmed import Confirmed
+from tallystick.resources.confirmed_reads import Confirmed
 from tallystick.resources.disputes import Disputes
 from tallystick.resources.grants import Grants
 from tallystick.resources.history import History
@@ -52,7 +52,7 @@ from tallystick.resources.rules import Rules
 from tallystick.resources.units import Units
 from tallystick.resources.zones import Zones
 from tallystick.results import Receipt
-from tallystick.transport.stream import SubmitStream
+from tallystick.transport.bulk_submit_stream import SubmitStream
 from tallystick_ledger.ids import EnvelopeId, PrincipalId, SequenceNumber
 from tallystick_ledger.records import Record
 from tallystick_ledger.signing.keys import SigningKey

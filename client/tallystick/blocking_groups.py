@@ -9,7 +9,7 @@ from tallystick.resources.audit_log import Trail
 from tallystick.resources.cards import Cards
 from tallystick.resources.channels import Channels
 from tallystick.resources.claims import Claims
-from tallystick.resources.confirmed import Confirmed
+from tallystick.resources.confirmed_reads import Confirmed
 from tallystick.resources.disputes import Disputes
 from tallystick.resources.grants import Grants
 from tallystick.resources.history import History

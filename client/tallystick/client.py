@@ -17,7 +17,7 @@ from tallystick.base.blocking_calls import Blocking, awaited, run, start, waits
 from tallystick.base.connection import Connection
 from tallystick.blocking_groups import BlockingOldNames
 from tallystick.holding.blocking_hold import BlockingHold
-from tallystick.transport.stream import MessageOutcome, SubmitStream
+from tallystick.transport.bulk_submit_stream import MessageOutcome, SubmitStream
 
 if TYPE_CHECKING:
     import asyncio

@@ -34,8 +34,8 @@ from tallystick.keys.keyfile import KeyFile, Signer, existing_or_new, write_key_
 from tallystick.profile import KEYS_DIRECTORY
 from tallystick.texts.amounts import parse_amount
 from tallystick.texts.text_files import read_json, read_text, write_text
-from tallystick_ledger.config.documents import did_you_mean, parse_toml, toml_error
 from tallystick_ledger.config.settings import complaint
+from tallystick_ledger.config.toml_json_parsing import did_you_mean, parse_toml, toml_error
 from tallystick_ledger.encoding.envelope import Envelope
 from tallystick_ledger.errors import LedgerError, SavedTextError
 from tallystick_ledger.ids import AccountId, Amount, PrincipalId, UnitId

@@ -36,9 +36,9 @@ from tallystick.errors import ConfigurationError
 from tallystick.keys.keyfile import Signer, is_key_file, read_key_file
 from tallystick.texts.hexadecimal import digits_of
 from tallystick.texts.text_files import read_text, write_text
-from tallystick_ledger.config.documents import parse_json, parse_toml
 from tallystick_ledger.config.settings import PREFIX, complaint, misspelt_variable
 from tallystick_ledger.config.text_files import decode_text, tidy_lines
+from tallystick_ledger.config.toml_json_parsing import parse_json, parse_toml
 from tallystick_ledger.errors import LedgerError, SavedTextError
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.members_file import file_name

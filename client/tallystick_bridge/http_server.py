@@ -17,8 +17,8 @@ from typing import Final
 from aiohttp import web
 
 from tallystick import ConnectionFailed, SignedReceipt, TallystickError
-from tallystick.cross_ledger.offers import RouteOffer, sign_offers
-from tallystick_bridge import deliveries, limits
+from tallystick.cross_ledger.route_offers import RouteOffer, sign_offers
+from tallystick_bridge import limits, payee_transfers
 from tallystick_bridge.routes import Route
 
 _LEDGER: Final = "{ledger:[0-9a-f]{64}}"
@@ -81,7 +81,7 @@ class _Port:
         async with self._turns:
             (record,) = await routes[0].target.ledger.client.confirmed.records([sequence])
             for route in routes:
-                if deliveries.hold_of(route, record) == bytes.fromhex(hold):
+                if payee_transfers.hold_of(route, record) == bytes.fromhex(hold):
                     receipt = await _signed(route, sequence)
                     if receipt is not None:
                         return web.Response(text=receipt.encode())

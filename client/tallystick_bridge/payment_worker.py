@@ -8,7 +8,7 @@ The worker runs in rounds, each on the oldest holds that are due:
    an earlier transfer.
 3. The worker pays the payee, with the hold's ID as the idempotency key. If the terms forbid the
    payment or the payee cannot receive it, it sends the mark with that key instead
-   (`deliveries.py`). If the key is already used, the history shows which of the two used it.
+   (`payee_transfers.py`). If the key is already used, the history shows which of the two used it.
 4. It captures paid holds and releases marked ones.
 
 The payee's ledger thus decides each hold exactly once, even across restarts, concurrent relayers
@@ -42,10 +42,10 @@ from tallystick import (
     Release,
     ReturnReason,
 )
-from tallystick_bridge import deliveries, holds, limits
-from tallystick_bridge.deliveries import Done
-from tallystick_bridge.ledgers import LOG, retrying
+from tallystick_bridge import incoming_holds, limits, payee_transfers
+from tallystick_bridge.ledger_connections import LOG, retrying
 from tallystick_bridge.metrics import RouteMetrics
+from tallystick_bridge.payee_transfers import Done
 from tallystick_bridge.routes import Route, stopped
 
 # Rejections that may be due to the payee. If the relayer's account is the cause, the mark fails
@@ -125,10 +125,10 @@ class PaymentWorker:
         while entries is None:
             async with retrying(f"Route {self._route.name}"):
                 sequence = await self._here.next_sequence(self._route.source.account)
-                entries = await holds.open_holds(self._route)
+                entries = await incoming_holds.open_holds(self._route)
         for entry in entries:
             await self._add(entry)
-        async for entry in holds.new_holds(self._route, sequence):
+        async for entry in incoming_holds.new_holds(self._route, sequence):
             await self._add(entry)
 
     async def carry(self) -> None:
@@ -278,16 +278,16 @@ class PaymentWorker:
             return []
         route = self._route
         records = [
-            deliveries.mark(route, each.hold)
+            payee_transfers.mark(route, each.hold)
             if each.reason or each.destination is None
-            else deliveries.payment(route, each.hold, each.destination)
+            else payee_transfers.payment(route, each.hold, each.destination)
             for each in payments
         ]
         receipt = await self._there.send(records, decided_ns=decided_ns, signer=self._there.spender)
         results = list(zip(payments, receipt.results, strict=True))
         self._marks -= sum(result.ok for each, result in results if each.reason)
         self._arrived([each for each, result in results if result.ok and not each.reason])
-        done = await deliveries.confirm(
+        done = await payee_transfers.confirm(
             route, {each.hold: result.sequence for each, result in results if result.ok}
         )
         await self._look_up([each for each, said in results if said.code is Code.REFERENCE_USED])
@@ -309,7 +309,7 @@ class PaymentWorker:
         made_ns = min((each.row.created_at_ns for each in payments if each.row), default=0)
         since_ns = min((each.read_until_ns for each in payments if until_ns), default=0)
         wanted = {each.hold for each in payments}
-        found = await deliveries.look_up(
+        found = await payee_transfers.look_up(
             self._route, wanted, made_ns=made_ns, since_ns=since_ns, until_ns=until_ns
         )
         for each in payments:

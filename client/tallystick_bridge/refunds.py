@@ -29,8 +29,8 @@ from tallystick import (
     Refund,
     SequenceNumber,
 )
-from tallystick_bridge import deliveries, limits
-from tallystick_bridge.ledgers import LOG, Ledger, record_of, retrying
+from tallystick_bridge import limits, payee_transfers
+from tallystick_bridge.ledger_connections import LOG, Ledger, record_of, retrying
 from tallystick_bridge.metrics import RouteMetrics
 from tallystick_bridge.routes import Route
 
@@ -98,7 +98,7 @@ class Refunds:
             self._there.client.confirmed.records([cited]),
             self._there.client.confirmed.rows(CorrectionRow, [cited]),
         )
-        hold = deliveries.hold_of(self._route, transfer)
+        hold = payee_transfers.hold_of(self._route, transfer)
         sequence = await self._capture_of(hold, there.cited_at_ns) if hold and there else 0
         if not sequence or there is None:
             return None

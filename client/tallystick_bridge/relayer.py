@@ -25,7 +25,7 @@ from tallystick import TallystickError
 from tallystick.texts.settings_files import listen
 from tallystick_bridge import limits
 from tallystick_bridge.http_server import application
-from tallystick_bridge.ledgers import LOG, Ledger, retrying
+from tallystick_bridge.ledger_connections import LOG, Ledger, retrying
 from tallystick_bridge.metrics import Metrics, RouteMetrics
 from tallystick_bridge.payment_worker import PaymentWorker
 from tallystick_bridge.refunds import Refunds

@@ -24,11 +24,11 @@ from tallystick import (
     Signer,
     UnitRow,
 )
-from tallystick.cross_ledger.offers import RouteOffer
-from tallystick.reading.confirmation import CLOCKS_DIFFER
+from tallystick.cross_ledger.route_offers import RouteOffer
+from tallystick.reading.second_node_confirmation import CLOCKS_DIFFER
 from tallystick.texts.amounts import format_amount, parse_amount
 from tallystick_bridge import limits
-from tallystick_bridge.ledgers import Ledger
+from tallystick_bridge.ledger_connections import Ledger
 from tallystick_bridge.settings import Settings
 
 _DESTINATIONS_SINCE: Final = 3  # the first rules version with destinations

@@ -13,8 +13,8 @@ from tallystick import (
     Reserve,
     TallystickError,
 )
-from tallystick_bridge import deliveries, holds, limits
-from tallystick_bridge.ledgers import Ledger
+from tallystick_bridge import incoming_holds, limits, payee_transfers
+from tallystick_bridge.ledger_connections import Ledger
 from tallystick_bridge.refunds import NotYet, Refunds
 from tallystick_bridge.relayer import open_ledgers
 from tallystick_bridge.routes import Position, Route, open_route
@@ -84,9 +84,9 @@ async def _status(
 
 
 async def _holds(route: Route) -> list[Item]:
-    entries = await holds.open_holds(route)
+    entries = await incoming_holds.open_holds(route)
     made_ns = entries[0].timestamp_ns if entries else 0
-    found = await deliveries.look_up(route, {HoldId(e.made) for e in entries}, made_ns=made_ns)
+    found = await payee_transfers.look_up(route, {HoldId(e.made) for e in entries}, made_ns=made_ns)
     items = []
     for entry in entries:
         hold, record = HoldId(entry.made), entry.record
@@ -144,7 +144,7 @@ async def _lost(route: Route, days: float) -> list[Item]:
         if effect.cause is Cause.EXPIRY and effect.credit_account == account
     }
     made_ns = since_ns - here.genesis.hold_max_lifetime_ns
-    found = await deliveries.look_up(route, expired, made_ns=made_ns)
+    found = await payee_transfers.look_up(route, expired, made_ns=made_ns)
     return [
         Item(
             hold.hex(),

@@ -22,8 +22,8 @@ from typing import Final
 from tallystick_gateway import limits
 from tallystick_gateway.apis.base import CHOICE_FIELDS, Request
 from tallystick_gateway.apis.sse import EventParser
-from tallystick_gateway.billing.journal import Used
-from tallystick_gateway.billing.tracker import UsageTracker
+from tallystick_gateway.billing.hold_journal import Used
+from tallystick_gateway.billing.usage_tracker import UsageTracker
 from tallystick_gateway.errors import UpstreamError
 from tallystick_gateway.json_codec import Json, parse_response, utf8_size
 from tallystick_gateway.tokenizer import Tokenizer

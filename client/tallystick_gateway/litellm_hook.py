@@ -39,7 +39,7 @@ from litellm.integrations.custom_logger import CustomLogger
 
 from tallystick.environment import MACHINE
 from tallystick_gateway import refusals
-from tallystick_gateway.apis import CHAT, schema
+from tallystick_gateway.apis import CHAT, request_allowlist
 from tallystick_gateway.apis.chat import ChatReader
 from tallystick_gateway.billing.holds import Charge
 from tallystick_gateway.errors import ApiError, JournalFull, invalid_request
@@ -307,7 +307,7 @@ class Budgets(CustomLogger):  # type: ignore[misc]  # LiteLLM is not there when 
         sent = {*data["proxy_server_request"]["body"], "model"} - {_METADATA}
         given = {name: data[name] for name in sent if name in data}
         if given.get("extra_body"):
-            raise schema.unsupported("extra_body", "Send its fields at the top level.")
+            raise request_allowlist.unsupported("extra_body", "Send its fields at the top level.")
         request = CHAT.parse(given, service.settings.routes)
         paid = await service.open(request, Caller(found[0], found[1].principal, found[1]))
         for name in (*(given.keys() - _LITELLM_FIELDS), *_FORBIDDEN_FIELDS):

@@ -8,7 +8,7 @@ from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram, star
 
 from tallystick.prices.meters import Group
 from tallystick_gateway import limits
-from tallystick_gateway.billing.journal import Used
+from tallystick_gateway.billing.hold_journal import Used
 from tallystick_gateway.errors import ConfigurationError
 
 _LOG: Final = logging.getLogger("tallystick.gateway")

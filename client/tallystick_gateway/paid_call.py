@@ -8,9 +8,9 @@ from typing import Final
 from tallystick import Meter, TallystickError, Usage
 from tallystick_gateway import limits
 from tallystick_gateway.apis.base import Request
+from tallystick_gateway.billing.hold_journal import Used
 from tallystick_gateway.billing.holds import Charge, Hold
-from tallystick_gateway.billing.journal import Used
-from tallystick_gateway.billing.tracker import UsageTracker
+from tallystick_gateway.billing.usage_tracker import UsageTracker
 from tallystick_gateway.estimates import Estimator
 from tallystick_gateway.metrics import Metrics
 

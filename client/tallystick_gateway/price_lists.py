@@ -9,8 +9,8 @@ from pathlib import Path
 from typing import Final
 
 from tallystick.prices import ANY, STANDARD, Card, Seller, open_book
-from tallystick.prices.ledger import BOOK_EXPONENT
-from tallystick.prices.windows import ALWAYS
+from tallystick.prices.ledger_records import BOOK_EXPONENT
+from tallystick.prices.time_windows import ALWAYS
 from tallystick.resources.price_lists import doubts_about
 from tallystick.texts.amounts import format_amount
 from tallystick_gateway.errors import ConfigurationError

@@ -28,14 +28,14 @@ from tallystick import AsyncClient, ConnectionFailed, read_key_file
 from tallystick.texts.settings_files import listen
 from tallystick_gateway import limits
 from tallystick_gateway.api_keys import ApiKeys
+from tallystick_gateway.billing.funds_wait_queue import WaitQueue
+from tallystick_gateway.billing.hold_journal import Journal
 from tallystick_gateway.billing.holds import Holds
-from tallystick_gateway.billing.journal import Journal
 from tallystick_gateway.billing.pricing import Quotes
-from tallystick_gateway.billing.wait_queue import WaitQueue
 from tallystick_gateway.directory import JOURNAL, lock_directory
 from tallystick_gateway.errors import ConfigurationError
 from tallystick_gateway.http.app import Application
-from tallystick_gateway.http.connections import Connection, IdleConnections
+from tallystick_gateway.http.connection_limits import Connection, IdleConnections
 from tallystick_gateway.reload import Reloader
 from tallystick_gateway.service import Service
 from tallystick_gateway.settings import Settings

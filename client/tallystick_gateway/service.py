@@ -19,10 +19,10 @@ from tallystick import (
 )
 from tallystick_gateway import limits, refusals
 from tallystick_gateway.apis.base import Request
+from tallystick_gateway.billing.funds_wait_queue import MANDATE_EXCEEDED
 from tallystick_gateway.billing.holds import Hold, Holds
 from tallystick_gateway.billing.payer import Allowance, Payer, read_allowance
 from tallystick_gateway.billing.pricing import Pricing, Quotes, by_card
-from tallystick_gateway.billing.wait_queue import MANDATE_EXCEEDED
 from tallystick_gateway.errors import ApiError, ConfigurationError, FundsBusy
 from tallystick_gateway.estimates import Estimator, new_tracker, size_prompt
 from tallystick_gateway.fairness import LoopMonitor

@@ -21,7 +21,7 @@ from tallystick_ledger.errors import ProofError
 from tallystick_ledger.governance.members_file import file_name
 from tallystick_ledger.proofs import checkpoints
 from tallystick_ledger.proofs.checkpoints import Checkpoint
-from tallystick_ledger.proofs.notes import Note
+from tallystick_ledger.proofs.signed_notes import Note
 from tallystick_node.backups.files import Backup, BackupError
 from tallystick_node.backups.writer import Writer
 from tallystick_node.directory_sync import replace_file

@@ -27,7 +27,7 @@ from tallystick.profile import KEYS_DIRECTORY
 from tallystick.texts.text_files import write_text
 from tallystick_cluster import pki
 from tallystick_cluster.errors import ClusterError, ClusterExistsError, NoClusterError
-from tallystick_cluster.genesis_terms import DEFAULT_ORIGIN, Terms
+from tallystick_cluster.genesis_parameters import DEFAULT_ORIGIN, Terms
 from tallystick_ledger.genesis import Genesis, GenesisNode
 from tallystick_ledger.ids import LedgerId, PublicKey
 from tallystick_ledger.limits import SEED_BYTES

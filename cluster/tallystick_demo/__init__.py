@@ -3,13 +3,13 @@ was lost.
 
 | module | purpose |
 |---|---|
-| plan.py | assigns each request a consumer, provider and price; a pure function |
-| population.py | registers principals, keys, units and accounts, and issues deposits |
-| settle.py | reserves and captures each request through the SDK, and records the receipts |
-| outage.py | kills the leader with SIGKILL, restarts it and measures the outage |
-| replay.py | replays the log in a stopped node's data directory |
-| checks.py | the result of a check |
-| proofs.py | compares the nodes' data with the receipts and the trace |
+| request_plan.py | assigns each request a consumer, provider and price; a pure function |
+| participants.py | registers principals, keys, units and accounts, and issues deposits |
+| request_settlement.py | reserves and captures each request, and records the receipts |
+| leader_outage.py | kills the leader with SIGKILL, restarts it and measures the outage |
+| log_replay.py | replays the log in a stopped node's data directory |
+| check_results.py | the result of a check |
+| log_checks.py | compares the nodes' data with the receipts and the trace |
 | report.py | prints the results |
 | app.py | `tallystick demo` |
 

@@ -26,7 +26,7 @@ from tallystick_cluster.manage import (
     wait_ready,
 )
 from tallystick_demo.console import Screen
-from tallystick_demo.proofs import ReportedState
+from tallystick_demo.log_checks import ReportedState
 
 READY_TIMEOUT_S: Final = 60.0
 # Wait in short intervals so that Ctrl-C takes effect promptly.

@@ -3,8 +3,8 @@
 from typing import Final
 
 from tallystick_demo.console import Screen, plain_table
-from tallystick_demo.figures import Figures
-from tallystick_demo.proofs import usd
+from tallystick_demo.log_checks import usd
+from tallystick_demo.report_statistics import Figures
 
 LARGEST_SHOWN: Final = 5
 

@@ -18,12 +18,12 @@ from tallystick.profile import KEYS_DIRECTORY
 from tallystick_cluster.interrupts import run_interruptible
 from tallystick_cluster.layout import ClusterLayout, create_cluster
 from tallystick_demo.data import load_usage, load_weights
-from tallystick_demo.figures import Figures, figures_of
+from tallystick_demo.leader_outage import Outage, kill_and_restart, longest_silence_s
+from tallystick_demo.log_checks import Evidence, ReportedState
+from tallystick_demo.log_replay import replay_nodes
 from tallystick_demo.nodes import agreed, first_failure, led, nodes_stopped, timed
 from tallystick_demo.options import Options
-from tallystick_demo.outage import Outage, kill_and_restart, longest_silence_s
-from tallystick_demo.plan import Plan, make_plan
-from tallystick_demo.population import (
+from tallystick_demo.participants import (
     MONEY_EXPONENT,
     MONEY_SYMBOL,
     TOKEN_EXPONENT,
@@ -31,10 +31,10 @@ from tallystick_demo.population import (
     Population,
     populate,
 )
-from tallystick_demo.proofs import Evidence, ReportedState
-from tallystick_demo.replay import replay_nodes
 from tallystick_demo.report import Reporter
-from tallystick_demo.settle import Settlement, Settler
+from tallystick_demo.report_statistics import Figures, figures_of
+from tallystick_demo.request_plan import Plan, make_plan
+from tallystick_demo.request_settlement import Settlement, Settler
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.ids import AccountId
 from tallystick_ledger.proofs.receipts import SignedReceipt

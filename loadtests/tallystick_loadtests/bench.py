@@ -40,10 +40,10 @@ from tallystick_loadtests.options import (
 )
 from tallystick_loadtests.profiles import Profile
 from tallystick_loadtests.progress import Screen
+from tallystick_loadtests.rate_sweep import sweep, write_sweep
 from tallystick_loadtests.report import Report, print_report
 from tallystick_loadtests.run import better, run
 from tallystick_loadtests.session import Settings
-from tallystick_loadtests.sweep import sweep, write_sweep
 from tallystick_loadtests.work_directory import complaints, working_directory
 
 app = typer.Typer(help="Benchmark a cluster on this machine.")

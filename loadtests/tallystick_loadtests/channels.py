@@ -8,7 +8,7 @@ import os
 from dataclasses import replace
 from typing import Final
 
-from tallystick_cluster.population import Payee, Plan
+from tallystick_cluster.funded_principals import Payee, Plan
 from tallystick_ledger.limits import SEED_BYTES
 from tallystick_ledger.records import Channel, Key, KeyOperation, Scope
 from tallystick_ledger.signing.keys import SigningKey, prove_possession

@@ -30,7 +30,7 @@ from tallystick_core import Kernel, cited_sequences
 from tallystick import Signer
 from tallystick.building.draft import Draft
 from tallystick.environment import Environment
-from tallystick_ledger.citations import Citation
+from tallystick_ledger.cited_payments import Citation
 from tallystick_ledger.encoding import block
 from tallystick_ledger.encoding.bulk import captures, reserves, transfers, vouchers
 from tallystick_ledger.genesis import Genesis, GenesisNode

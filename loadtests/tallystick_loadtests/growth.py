@@ -28,9 +28,9 @@ from rich.console import Console
 from rich.table import Table
 
 from tallystick import AsyncClient, MessageOutcome
+from tallystick_cluster.funded_principals import Plan, fresh_id, sealed
 from tallystick_cluster.interrupts import run_interruptible
 from tallystick_cluster.layout import ClusterLayout
-from tallystick_cluster.population import Plan, fresh_id, sealed
 from tallystick_ledger.encoding.bulk import transfers
 from tallystick_ledger.ids import AccountId, UnitId
 from tallystick_ledger.limits import ENVELOPE_PREFIX_BYTES, MAX_RECORDS, NONCE_BYTES, RECORD_BYTES
@@ -40,9 +40,9 @@ from tallystick_loadtests.catch_up import wait_for_all
 from tallystick_loadtests.errors import SetupFailedError
 from tallystick_loadtests.machine import git_commit
 from tallystick_loadtests.progress import Screen
+from tallystick_loadtests.resource_usage import Usage
 from tallystick_loadtests.session import running_cluster
 from tallystick_loadtests.setup import leader_first, populate
-from tallystick_loadtests.usage import Usage
 from tallystick_loadtests.work_directory import complaints, working_directory
 
 NODES: Final = 3

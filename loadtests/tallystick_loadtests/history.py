@@ -28,10 +28,10 @@ from rich.console import Console
 from rich.table import Table
 
 from tallystick import AsyncClient, HistoryFilter, RecordPage, Signer, SigningKey
+from tallystick_cluster.funded_principals import Party, Population, fresh_id, sealed
 from tallystick_cluster.interrupts import run_interruptible
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.manage import kill_node, start_node
-from tallystick_cluster.population import Party, Population, fresh_id, sealed
 from tallystick_ledger.encoding.bulk import transfers
 from tallystick_ledger.limits import MAX_RECORDS, NONCE_BYTES
 from tallystick_ledger.records import Kind

@@ -5,7 +5,7 @@ from typing import Annotated
 
 import typer
 
-from tallystick_loadtests.baselines.peer import PeerName
+from tallystick_loadtests.baselines.baseline_interface import PeerName
 from tallystick_loadtests.profiles import Profile
 
 _LOAD = "Load"

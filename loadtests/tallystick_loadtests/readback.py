@@ -11,11 +11,11 @@ from pathlib import Path
 
 from tallystick_ledger.ids import EnvelopeId
 from tallystick_ledger.limits import BLOCK_HEADER_BYTES
-from tallystick_loadtests.outcome import Outcome, headers, id_of
+from tallystick_loadtests.response_counts import Outcome, headers, id_of
 from tallystick_node.peers.identity import DATABASE_DIRECTORY
 from tallystick_node.storage.database import Database
 from tallystick_node.storage.log import STATE_KEY
-from tallystick_node.storage.rows import EntryMeta, StateRow, index_key
+from tallystick_node.storage.row_encoding import EntryMeta, StateRow, index_key
 
 # The subdirectory that contains a store's database.
 ROCKS_DIRECTORY = "rocks"

@@ -5,15 +5,15 @@ from dataclasses import asdict, dataclass
 from rich.console import Console
 from rich.table import Table
 
-from tallystick_cluster.traffic import quantiles
+from tallystick_cluster.random_transfers import quantiles
 from tallystick_loadtests.errors import InvalidRunError
 from tallystick_loadtests.machine import Machine, git_commit
-from tallystick_loadtests.outcome import Outcome
-from tallystick_loadtests.phases import PHASES
+from tallystick_loadtests.phase_latencies import PHASES
 from tallystick_loadtests.profiles import SHAPES, Profile
+from tallystick_loadtests.resource_usage import growth
+from tallystick_loadtests.response_counts import Outcome
 from tallystick_loadtests.session import Session, Settings, Step
-from tallystick_loadtests.tokens import NATIONAL_TOKENS_PER_DAY, Tokens, tokens_of
-from tallystick_loadtests.usage import growth
+from tallystick_loadtests.tokens_per_day import NATIONAL_TOKENS_PER_DAY, Tokens, tokens_of
 
 MAX_REFUSED_SHARE_PERCENT = 1
 

@@ -22,12 +22,11 @@ from typing import Final, Self
 
 from tallystick_core import Kernel
 
+from tallystick_cluster.funded_principals import FUNDS, Population, plan_population
 from tallystick_cluster.interrupts import run_interruptible
 from tallystick_cluster.layout import ClusterLayout, create_cluster
 from tallystick_cluster.manage import start_all, stop_nodes
-from tallystick_cluster.population import FUNDS, Population, plan_population
-from tallystick_loadtests import phases
-from tallystick_loadtests.cards import with_cards
+from tallystick_loadtests import phase_latencies as phases
 from tallystick_loadtests.catch_up import wait_for_all
 from tallystick_loadtests.channels import with_channels
 from tallystick_loadtests.connection import Target
@@ -37,14 +36,15 @@ from tallystick_loadtests.drivers.stream import StreamDriver
 from tallystick_loadtests.drivers.unary import UnaryDriver
 from tallystick_loadtests.errors import BenchError
 from tallystick_loadtests.machine import Machine, probe, require_disk
-from tallystick_loadtests.outcome import Outcome
 from tallystick_loadtests.pacing import Arrears, Pacer
 from tallystick_loadtests.profiles import PAYEES, SHAPES, Profile
 from tallystick_loadtests.progress import Screen
+from tallystick_loadtests.rate_card_setup import with_cards
 from tallystick_loadtests.readback import Acknowledged, read_stored
+from tallystick_loadtests.resource_usage import Usage
+from tallystick_loadtests.response_counts import Outcome
 from tallystick_loadtests.setup import apply_plan, submit_plan, target_of
 from tallystick_loadtests.signing import Signers
-from tallystick_loadtests.usage import Usage
 
 # The node whose store is checked at the end. All stores are equal by then.
 READ_NODE: Final = 1
@@ -113,7 +113,7 @@ class Settings:
 @dataclass(frozen=True, slots=True)
 class Step:
     """The raw results of one timed measurement. `phases` has each node's latency statistics per
-    processing phase (see phases.py).
+    processing phase (see phase_latencies.py).
 
     `arrears` is None for a closed loop. `raw` is the outcome without the SDK, for `lone` only.
     """

@@ -7,14 +7,14 @@ import grpc
 from tallystick_core import Kernel, build_block
 
 from tallystick_cluster.errors import ClusterError
+from tallystick_cluster.funded_principals import Plan, plan_population
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.manage import node_states
-from tallystick_cluster.population import Plan, plan_population
-from tallystick_cluster.traffic import submit_all
+from tallystick_cluster.random_transfers import submit_all
 from tallystick_ledger.limits import MAX_ENVELOPE_BYTES
 from tallystick_loadtests.connection import Target
 from tallystick_loadtests.errors import SetupFailedError
-from tallystick_loadtests.outcome import header_digests
+from tallystick_loadtests.response_counts import header_digests
 
 
 def leader_first(layout: ClusterLayout) -> list[str]:

@@ -15,12 +15,12 @@ from multiprocessing import get_context
 from types import TracebackType
 from typing import Final, Self
 
+from tallystick_cluster.funded_principals import Population, fresh_id, sealed
 from tallystick_cluster.interrupts import ENDING
-from tallystick_cluster.population import Population, fresh_id, sealed
 from tallystick_ledger.encoding.bulk import transfers
 from tallystick_ledger.limits import ID_BYTES, MAX_RECORDS, NONCE_BYTES
 from tallystick_ledger.signing.keys import SigningKey
-from tallystick_loadtests.metered import hold_messages, usage_messages, voucher_messages
+from tallystick_loadtests.metered_workloads import hold_messages, usage_messages, voucher_messages
 from tallystick_loadtests.profiles import PACKED_PER_MESSAGE, Profile
 
 MAX_TRANSFER: Final = 1_000

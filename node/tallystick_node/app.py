@@ -29,6 +29,7 @@ from tallystick_node.clients.audited_calls import AuditedCalls
 from tallystick_node.clients.authentication import Authenticator
 from tallystick_node.clients.certificates_service import CertificatesService
 from tallystick_node.clients.direct_connections import DirectConnections
+from tallystick_node.clients.grpc_server import client_server
 from tallystick_node.clients.history_service import HistoryService
 from tallystick_node.clients.ledger_service import LedgerService
 from tallystick_node.clients.log_service import LogService
@@ -36,12 +37,11 @@ from tallystick_node.clients.lost_nodes import LostNodes
 from tallystick_node.clients.market_service import MarketService
 from tallystick_node.clients.membership_service import MembershipService
 from tallystick_node.clients.operator_service import OperatorService
-from tallystick_node.clients.port import client_server
 from tallystick_node.clients.proofs_service import ProofService
 from tallystick_node.clients.reflection import offer_reflection
 from tallystick_node.clients.rows_service import RowService
 from tallystick_node.config import NodeConfig
-from tallystick_node.consensus.chain import newest_rules
+from tallystick_node.consensus.block_continuity import newest_rules
 from tallystick_node.consensus.replica import ChainTip, Replica, Role
 from tallystick_node.environment import THIS_MACHINE, Environment
 from tallystick_node.errors import AddressTakenError
@@ -77,11 +77,11 @@ from tallystick_node.storage.database import Database
 from tallystick_node.storage.disk_monitor import DiskMonitor
 from tallystick_node.storage.disk_space import Fill
 from tallystick_node.storage.draft_rules import refuse_draft
+from tallystick_node.writing.daily_write_quota import LogBudget
 from tallystick_node.writing.duplicate_lookup import DuplicateLookup
-from tallystick_node.writing.log_budget import LogBudget
 from tallystick_node.writing.membership_changes import MembershipChanger
 from tallystick_node.writing.pipeline import Pipeline
-from tallystick_node.writing.ticker import Ticker
+from tallystick_node.writing.tick_proposer import Ticker
 from tallystick_node.writing.verify import Verifier
 from tallystick_proto.transport import wire
 from tallystick_proto.v1 import ledger_pb2 as pb

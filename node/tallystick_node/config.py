@@ -26,9 +26,9 @@ from pydantic_settings import (
     SettingsError,
 )
 
-from tallystick_ledger.config.documents import parse_toml
 from tallystick_ledger.config.settings import PREFIX, complaint, misspelt_variable
 from tallystick_ledger.config.text_files import decode_text
+from tallystick_ledger.config.toml_json_parsing import parse_toml
 from tallystick_ledger.errors import SavedTextError
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.membership import Member, Membership

@@ -332,7 +332,7 @@ CLIENT_SERVER_OPTIONS: Final = (
     ("grpc.max_allowed_incoming_connections", MAX_CONNECTIONS),
     ("grpc.max_concurrent_streams", MAX_CONNECTION_STREAMS),
     # This feature also counts calls that just ended, and so resets legitimate ones. Per-connection
-    # quotas bound the cost of calls instead (clients/port.py).
+    # quotas bound the cost of calls instead (clients/grpc_server.py).
     ("grpc.http.overload_protection", 0),
     ("grpc.server_handshake_timeout_ms", HANDSHAKE_TIMEOUT_MS),
     ("grpc.max_connection_idle_ms", IDLE_CONNECTION_MS),

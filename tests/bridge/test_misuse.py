@@ -24,11 +24,11 @@ from tallystick import (
     read_key_file,
 )
 from tallystick.resources.accounts import Accounts
-from tallystick.resources.confirmed import Confirmed
+from tallystick.resources.confirmed_reads import Confirmed
 from tallystick.resources.history import History
 from tallystick.resources.holds import Holds
-from tallystick_bridge import holds, limits
-from tallystick_bridge.ledgers import Ledger
+from tallystick_bridge import incoming_holds, limits
+from tallystick_bridge.ledger_connections import Ledger
 from tallystick_bridge.metrics import Metrics, RouteMetrics
 from tallystick_bridge.payment_worker import PaymentWorker, _Payment
 from tallystick_bridge.status import read_status
@@ -103,13 +103,13 @@ async def test_one_node_cannot_pass_off_a_hold_for_another_account(scene, monkey
     await south.reserve(scene.payer, other, 105, named)
     entry = await newest(south, scene.payer)
     data = replace(entry.record, payee_account=scene.inbox.account).encode(os.urandom(16))
-    started, honest = asyncio.Event(), holds.open_holds
+    started, honest = asyncio.Event(), incoming_holds.open_holds
 
     async def later(route):
         await started.wait()
         return await honest(route)
 
-    monkeypatch.setattr(holds, "open_holds", later)
+    monkeypatch.setattr(incoming_holds, "open_holds", later)
     announce(monkeypatch, replace(entry, data=data))
     async with scene.agent() as agent:
         await agent.ready()

@@ -21,9 +21,9 @@ from tallystick import (
     TooLate,
     Transfer,
 )
-from tallystick.cross_ledger.offers import read_offers
+from tallystick.cross_ledger.route_offers import read_offers
 from tallystick_bridge import Relayer, Settings, limits
-from tallystick_bridge.ledgers import Ledger
+from tallystick_bridge.ledger_connections import Ledger
 from tallystick_bridge.status import read_status
 
 pytestmark = pytest.mark.cluster

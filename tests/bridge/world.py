@@ -31,7 +31,7 @@ from tallystick import (
 from tallystick.texts.address_book import UnitEntry, load_book
 from tallystick_bridge import Settings
 from tallystick_cluster.commands.cluster import make_cluster
-from tallystick_cluster.genesis_terms import Terms
+from tallystick_cluster.genesis_parameters import Terms
 from tallystick_cluster.layout import ClusterLayout
 
 MONEY = 10**10  # per account, in hundredths

@@ -39,7 +39,7 @@ from tallystick_cluster.manage import (
 )
 from tallystick_cluster.membership import add_node, remove_node
 from tallystick_cluster.node_status import all_statuses
-from tallystick_cluster.traffic import setup_traffic
+from tallystick_cluster.random_transfers import setup_traffic
 from tallystick_demo.acknowledgements import AcknowledgementLog
 from tallystick_node.errors import NodeError
 

@@ -19,7 +19,7 @@ from tallystick.errors import Refused
 from tallystick.results import OUTCOME, Receipt
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.node_status import DIRECT
-from tallystick_cluster.traffic import UNDECIDED, Traffic, async_submitter
+from tallystick_cluster.random_transfers import UNDECIDED, Traffic, async_submitter
 from tallystick_demo.acknowledgements import Acknowledgement, AcknowledgementLog
 from tallystick_ledger.codes import Code
 from tallystick_ledger.encoding.envelope import Envelope

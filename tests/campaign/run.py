@@ -20,9 +20,9 @@ from tallystick_cluster.manage import (
     start_all,
     stop_nodes,
 )
-from tallystick_cluster.traffic import setup_traffic
+from tallystick_cluster.random_transfers import setup_traffic
 from tallystick_demo.acknowledgements import AcknowledgementLog
-from tallystick_demo.stores import compare, read_holdings
+from tallystick_demo.node_store_checks import compare, read_holdings
 
 SETTLE_TIMEOUT_S: Final = 60.0
 SETTLE_POLL_S: Final = 0.1

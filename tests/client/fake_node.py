@@ -23,7 +23,7 @@ from tests.client.fake_orders import FakeReads, name_lost, orders_of, upgrade_in
 from tests.spec_rows import SpecRows
 
 from tallystick.results import OUTCOME
-from tallystick_ledger.citations import Postings
+from tallystick_ledger.cited_payments import Postings
 from tallystick_ledger.codes import Code
 from tallystick_ledger.encoding import block
 from tallystick_ledger.encoding.envelope import Envelope, split_envelopes

@@ -9,8 +9,8 @@ from tests.client.test_cli import Run, cluster, market, run
 
 from tallystick import CaptureSource, Client, parse_usage
 from tallystick.cli.support.cited_records import record_of
+from tallystick.cli.support.model_name_cache import FILE_NAME, cached_usage, look_up_usage
 from tallystick.cli.support.options import session
-from tallystick.cli.support.usage_names import FILE_NAME, cached_usage, look_up_usage
 from tallystick.errors import InvalidArgument
 
 __all__ = ["cluster", "market", "run"]  # fixtures
@@ -146,7 +146,7 @@ def test_buyer_and_seller_see_the_same_bill(run: Run) -> None:
 
 
 def test_a_charge_is_explained_after_its_hold_is_forgotten(run: Run, charged: str, monkeypatch):
-    monkeypatch.setattr("tallystick.cli.support.charges.Bills.learn", lambda *_: None)
+    monkeypatch.setattr("tallystick.cli.support.charge_descriptions.Bills.learn", lambda *_: None)
     for key in ("alice", "bob"):
         assert f"for {TOLD}" in run("show", charged, "-k", key).out
     assert run("show", charged, "-k", "alice", "--json").json["description"] == TOLD

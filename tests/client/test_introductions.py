@@ -10,7 +10,7 @@ from tests.client.whole_command import tallystick
 from tests.ledger.test_members_file import LEARNER, Ledger, Story, genesis_of, story
 
 from tallystick import ConfigurationError, Introduction, InvalidArgument, RouteOffer, SigningKey
-from tallystick.cross_ledger import introductions, offers, signed_json
+from tallystick.cross_ledger import introductions, route_offers, signed_json
 from tallystick.cross_ledger.address_book import RemoteAddressBook, known_histories
 from tallystick.cross_ledger.introductions import make_introduction
 from tallystick.profile import write_profile
@@ -73,11 +73,11 @@ def test_a_sum_buys_the_most_that_it_can() -> None:
     ],
 )
 def test_offers_are_read_strictly(changes: dict) -> None:
-    text = offers.sign_offers([OFFER], KEY)
-    assert offers.read_offers(text, KEY.public_key) == [OFFER]
+    text = route_offers.sign_offers([OFFER], KEY)
+    assert route_offers.read_offers(text, KEY.public_key) == [OFFER]
     wrong = signed_anew(text, offers=[json.loads(text)["offers"][0] | changes])
     with pytest.raises(InvalidArgument):
-        offers.read_offers(wrong, KEY.public_key)
+        route_offers.read_offers(wrong, KEY.public_key)
 
 
 def test_each_field_of_an_introduction_is_signed() -> None:
@@ -88,7 +88,7 @@ def test_each_field_of_an_introduction_is_signed() -> None:
         with pytest.raises(InvalidArgument, match="was not signed by"):
             Introduction.parse(json.dumps(content | {name: content[name] * 2 or "x"}))
     with pytest.raises(InvalidArgument, match=introductions.FORMAT):
-        Introduction.parse(offers.sign_offers([], KEY))
+        Introduction.parse(route_offers.sign_offers([], KEY))
 
 
 @pytest.mark.parametrize(

@@ -12,7 +12,7 @@ from tallystick import PastCaptures, Receipt, RollingP95, Stored, errors
 from tallystick.building.envelopes import Sendable
 from tallystick.resources import cards
 from tallystick.results import OUTCOME
-from tallystick.transport.outcomes import Waiting, interpret
+from tallystick.transport.submit_outcomes import Waiting, interpret
 from tallystick.transport.submitter import Submitter
 from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import CardId

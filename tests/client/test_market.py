@@ -9,7 +9,7 @@ from tests.client.conftest import Market
 from tallystick import Receipt, errors
 from tallystick.prices import Meter, PriceError, Unpriced, Usage, parse_usage
 from tallystick.prices.errors import UnpricedReason
-from tallystick.reading.market import ListedCard
+from tallystick.reading.price_comparison import ListedCard
 from tallystick_ledger.ids import CardId, NameId, TimestampNs
 from tallystick_ledger.pricing import Window
 from tallystick_ledger.records import NameKind, Overrun, Price

@@ -3,7 +3,7 @@
 import pytest
 
 from tallystick.errors import InvalidArgument
-from tallystick.texts.names import require_distinct, require_name_size
+from tallystick.texts.name_validation import require_distinct, require_name_size
 
 
 @pytest.mark.parametrize(

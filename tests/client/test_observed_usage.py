@@ -12,7 +12,7 @@ from tallystick import errors, limits
 from tallystick.holding.reservation import Hold, Reservation
 from tallystick.holding.sizing import PastCaptures, RollingP95
 from tallystick.prices import Unpriced
-from tallystick.reading.market import ListedCard
+from tallystick.reading.price_comparison import ListedCard
 from tallystick.transport.background_tasks import BackgroundTasks
 from tallystick_ledger.encoding.envelope import Envelope
 from tallystick_ledger.ids import NO_ID, NameId

@@ -30,7 +30,7 @@ from tallystick_ledger.records import (
     Scope,
 )
 from tallystick_ledger.signing.keys import SigningKey, prove_possession
-from tallystick_ledger.zones import zone_id
+from tallystick_ledger.time_zones import zone_id
 from tallystick_proto.v1 import ledger_pb2 as pb
 
 __all__ = ["run"]

@@ -8,7 +8,7 @@ import pytest
 
 from tallystick import Stored
 from tallystick.results import OUTCOME
-from tallystick.transport import outcomes
+from tallystick.transport import submit_outcomes
 from tallystick_ledger.codes import Code
 from tallystick_proto.transport.wire import SubmitResponse
 
@@ -17,13 +17,13 @@ ROWS = [(Code.OK, 1), (Code.OK, 2), (Code.OVERLOADED, 0), (Code.BAD_SIGNATURE, 0
 
 def interpreted(rows):
     batch = [
-        outcomes.Waiting(
+        submit_outcomes.Waiting(
             Stored(bytes(384), bytes([number]) * 16, bytes(16), 0, 1), asyncio.Future(), math.inf
         )
         for number in range(len(rows))
     ]
     packed = (OUTCOME.pack(code, 0, count, 7 + at, 99) for at, (code, count) in enumerate(rows))
-    step = outcomes.interpret(batch, SubmitResponse(outcomes=b"".join(packed)), 100)
+    step = submit_outcomes.interpret(batch, SubmitResponse(outcomes=b"".join(packed)), 100)
     ends = [
         each.future.done() and (repr(each.future.exception() or each.future.result()))
         for each in batch
@@ -34,6 +34,6 @@ def interpreted(rows):
 @pytest.mark.parametrize("rows", list(itertools.product(ROWS, repeat=2)))
 async def test_both_paths_agree(rows, monkeypatch):
     fast = interpreted(rows)
-    monkeypatch.setattr(outcomes, "_succeed_fast_path", lambda *_: False)
+    monkeypatch.setattr(submit_outcomes, "_succeed_fast_path", lambda *_: False)
     assert interpreted(rows) == fast
     assert ("Receipt(" in str(fast[0][0])) == (rows[0] == ROWS[0])

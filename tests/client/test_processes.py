@@ -11,7 +11,7 @@ import pytest
 import pytest_asyncio
 from tests.client.fake_node import FakeCluster
 
-from tallystick.transport import forks
+from tallystick.transport import fork_safety
 
 FORKING = """
 import asyncio, os, sys, threading
@@ -141,10 +141,10 @@ async def test_a_fork_waits_once_for_a_loop_that_is_blocked(
         def let_go(self) -> None:
             self.has_let_go = True
 
-    pools, process = [Pool(), Pool()], forks._Process()
-    monkeypatch.setattr(forks, "_ALL", pools)
-    monkeypatch.setattr(forks, "_TURN_TIMEOUT_S", 0.5)
-    monkeypatch.setattr(forks, "_outlives", lambda _: True)
+    pools, process = [Pool(), Pool()], fork_safety._Process()
+    monkeypatch.setattr(fork_safety, "_ALL", pools)
+    monkeypatch.setattr(fork_safety, "_TURN_TIMEOUT_S", 0.5)
+    monkeypatch.setattr(fork_safety, "_outlives", lambda _: True)
     forking, started_s = threading.Thread(target=process.before), time.monotonic()
     forking.start()
     forking.join()  # blocks the loop

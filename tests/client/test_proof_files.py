@@ -14,8 +14,8 @@ from tallystick.cli.support.address_book import AccountEntry, AddressBook, UnitE
 from tallystick.texts.proof_files import parse_sent
 from tallystick_ledger.errors import ProofError
 from tallystick_ledger.ids import UnitId
-from tallystick_ledger.proofs.notes import Note
 from tallystick_ledger.proofs.receipts import SignedReceipt
+from tallystick_ledger.proofs.signed_notes import Note
 
 __all__ = ["run"]  # a fixture
 

@@ -15,7 +15,7 @@ from tallystick_ledger.governance import restore
 from tallystick_ledger.ids import PrincipalId
 from tallystick_ledger.proofs import merkle
 from tallystick_ledger.proofs.checkpoints import Checkpoint, check, origin_of
-from tallystick_ledger.proofs.notes import Note, NoteSignature
+from tallystick_ledger.proofs.signed_notes import Note, NoteSignature
 from tallystick_ledger.signing.keys import SigningKey
 from tallystick_proto.transport import wire
 from tallystick_proto.v1 import ledger_pb2 as pb

@@ -6,7 +6,7 @@ from tests.client.test_cli import Run, cluster, market, run
 
 from tallystick.client import Client
 from tallystick.errors import AccessDenied
-from tallystick.reading.reads import ANYBODY
+from tallystick.reading.read_requests import ANYBODY
 
 __all__ = ["cluster", "market", "run"]  # fixtures
 

@@ -11,7 +11,7 @@ from tallystick import LimitOf, Signer, SigningKey, errors
 from tallystick.texts import zone_tables
 from tallystick_ledger.ids import TimestampNs, operator_principal
 from tallystick_ledger.records import LimitTarget, LimitWindow, Scope
-from tallystick_ledger.zones import SECOND_NS
+from tallystick_ledger.time_zones import SECOND_NS
 
 AGENT, TOOL = SigningKey(b"\x61" * 32), SigningKey(b"\x62" * 32)
 

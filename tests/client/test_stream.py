@@ -9,7 +9,7 @@ from tests.client.fake_node import Manner
 from tallystick import OutcomeUnknown, Receipt, errors, limits
 from tallystick.building.envelopes import pack, split
 from tallystick.results import OUTCOME
-from tallystick.transport.stream import MessageOutcome, codes_of
+from tallystick.transport.bulk_submit_stream import MessageOutcome, codes_of
 from tallystick_ledger.codes import Code
 from tallystick_ledger.records import Transfer
 from tallystick_proto.transport.wire import SubmitResponse

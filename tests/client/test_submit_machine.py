@@ -30,11 +30,11 @@ from tests.simulator.virtual_loop import VirtualLoop
 from tallystick import AsyncClient, OutcomeUnknown, Receipt, Refused, Signer, errors
 from tallystick.building.envelopes import Stored
 from tallystick.environment import Environment
-from tallystick.reading.confirmation import Confirmer
-from tallystick.reading.reads import EnvelopeInfo, Presence
-from tallystick.transport import delivery, submitter
-from tallystick.transport.outcomes import Step, Verdict, Waiting
-from tallystick.transport.stream import SubmitStream
+from tallystick.reading.read_requests import EnvelopeInfo, Presence
+from tallystick.reading.second_node_confirmation import Confirmer
+from tallystick.transport import submit_retry_loop, submitter
+from tallystick.transport.bulk_submit_stream import SubmitStream
+from tallystick.transport.submit_outcomes import Step, Verdict, Waiting
 from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import AccountId, PrincipalId
 from tallystick_ledger.records import Transfer
@@ -487,7 +487,7 @@ def test_doubt_that_is_forgotten_is_noticed(monkeypatch: pytest.MonkeyPatch) -> 
             waiting.under_way = False
         return Step(node_failed=True)
 
-    monkeypatch.setattr(delivery, "note_rpc_failure", forget)
+    monkeypatch.setattr(submit_retry_loop, "note_rpc_failure", forget)
     require_noticed("refused, and executed")
 
 

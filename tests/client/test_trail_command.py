@@ -8,7 +8,7 @@ import pytest
 from tests.client.fake_node import make_genesis
 
 from tallystick.cli.commands import trail
-from tallystick.cli.support.period import period_of
+from tallystick.cli.support.report_period import period_of
 from tallystick.errors import ConnectionFailed
 from tallystick.reading.audit_log import AuditRead, ReadsPage
 from tallystick.texts.address_book import AccountEntry, AddressBook

@@ -16,7 +16,7 @@ import grpc
 from tests.campaign.clients import RawClient, under_load
 from tests.cluster.nodes import Nodes, until
 
-from tallystick_cluster.traffic import UNDECIDED, Traffic, setup_traffic
+from tallystick_cluster.random_transfers import UNDECIDED, Traffic, setup_traffic
 from tallystick_demo.acknowledgements import AcknowledgementLog
 from tallystick_ledger.codes import Code
 from tallystick_node.fatal_errors import ExitCode

@@ -19,9 +19,9 @@ from tests.campaign.run import settle
 from tallystick import AsyncClient, Signer
 from tallystick_cluster.layout import ClusterLayout, create_cluster
 from tallystick_cluster.manage import LOG_FILE, ask_status, start_node, stop_nodes, wait_ready
-from tallystick_cluster.traffic import Traffic, submitter
+from tallystick_cluster.random_transfers import Traffic, submitter
 from tallystick_demo.acknowledgements import AcknowledgementLog
-from tallystick_demo.stores import compare, read_holdings
+from tallystick_demo.node_store_checks import compare, read_holdings
 from tallystick_ledger.codes import Code
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.signing.keys import SigningKey

@@ -16,9 +16,9 @@ from tallystick.profile import write_profile
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.manage import stop_nodes
 from tallystick_cluster.membership import add_node, remove_node
-from tallystick_cluster.traffic import Traffic, setup_traffic
+from tallystick_cluster.random_transfers import Traffic, setup_traffic
 from tallystick_demo.acknowledgements import Acknowledgement, AcknowledgementLog
-from tallystick_demo.stores import compare, read_holdings
+from tallystick_demo.node_store_checks import compare, read_holdings
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 

@@ -8,7 +8,7 @@ from dataclasses import replace
 import pytest
 
 from tallystick_demo.acknowledgements import Acknowledgement, AcknowledgementLog, header_digest
-from tallystick_demo.stores import Holding, compare
+from tallystick_demo.node_store_checks import Holding, compare
 from tallystick_ledger.codes import Code
 
 A, B, C = (bytes([letter]) * 320 for letter in b"ABC")

@@ -16,8 +16,8 @@ from tests.campaign.clients import RawClient
 from tests.campaign.run import settle
 from tests.cluster.nodes import Nodes
 
-from tallystick_cluster.population import fresh_id, sealed
-from tallystick_cluster.traffic import MAX_TRANSFER, Traffic, setup_traffic
+from tallystick_cluster.funded_principals import fresh_id, sealed
+from tallystick_cluster.random_transfers import MAX_TRANSFER, Traffic, setup_traffic
 from tallystick_demo.acknowledgements import AcknowledgementLog
 from tallystick_ledger.encoding.bulk import transfers
 from tallystick_ledger.limits import MAX_RECORDS, NONCE_BYTES

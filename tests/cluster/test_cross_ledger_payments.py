@@ -36,7 +36,7 @@ from tallystick import (
 from tallystick.base import blocking_calls
 from tallystick.cross_ledger.address_book import RemoteAddressBook, known_histories
 from tallystick.cross_ledger.introductions import make_introduction
-from tallystick.cross_ledger.offers import sign_offers
+from tallystick.cross_ledger.route_offers import sign_offers
 from tallystick_ledger.proofs.cross_ledger import verify_crossing
 from tallystick_ledger.records import Reserve, ReturnReason
 

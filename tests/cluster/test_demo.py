@@ -15,7 +15,7 @@ import pytest
 from tallystick_cluster.interrupts import run_interruptible
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.manage import process_of
-from tallystick_demo.replay import replay_nodes
+from tallystick_demo.log_replay import replay_nodes
 from tallystick_ledger.genesis import Genesis
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]

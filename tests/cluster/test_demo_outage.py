@@ -4,7 +4,7 @@ import pytest
 
 from tallystick_cluster.errors import NotReadyError
 from tallystick_cluster.manage import NodeState
-from tallystick_demo.outage import leader_among, longest_silence_s
+from tallystick_demo.leader_outage import leader_among, longest_silence_s
 from tallystick_proto.v1 import ledger_pb2
 
 

@@ -6,7 +6,7 @@ import pytest
 
 from tallystick_cluster.errors import DataError, DemoError
 from tallystick_demo.data import TRACE_ROWS, ClientWeight, Usage, load_usage, load_weights
-from tallystick_demo.plan import (
+from tallystick_demo.request_plan import (
     CENT_NANO,
     CONTEXT_LIMIT_TOKENS,
     NANO_PER_USD,

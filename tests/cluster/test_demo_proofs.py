@@ -11,10 +11,10 @@ from tests.ledger.receipt_samples import GENESIS, note, receipt
 from tallystick import Receipt, Signer
 from tallystick_demo.acknowledgements import Acknowledgement as Stored
 from tallystick_demo.data import ClientWeight, Usage
-from tallystick_demo.plan import Offer, Plan, make_plan
-from tallystick_demo.population import Party, Population
-from tallystick_demo.proofs import Evidence, ReportedState, prove, usd
-from tallystick_demo.replay import NodeReplay
+from tallystick_demo.log_checks import Evidence, ReportedState, prove, usd
+from tallystick_demo.log_replay import NodeReplay
+from tallystick_demo.participants import Party, Population
+from tallystick_demo.request_plan import Offer, Plan, make_plan
 from tallystick_ledger.ids import (
     AccountId,
     Amount,

@@ -15,7 +15,7 @@ from tallystick_cluster.manage import process_of
 from tallystick_demo.app import app
 from tallystick_demo.console import Screen
 from tallystick_demo.economy import app as economy_app
-from tallystick_demo.economy.figures import Figures
+from tallystick_demo.economy.report_statistics import Figures
 from tallystick_demo.economy.run import Options, Outcome, figures_of, play
 from tallystick_demo.economy.statements import Closing
 from tallystick_ledger.ids import AccountId, TimestampNs

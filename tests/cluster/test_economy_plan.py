@@ -6,12 +6,10 @@ import pytest
 
 from tallystick.prices import Meter, Served, Window
 from tallystick_cluster.errors import DemoError
-from tallystick_demo.checks import check
+from tallystick_demo.check_results import check
 from tallystick_demo.data import ClientWeight, load_weights
-from tallystick_demo.data.arrivals import Arrival, Trace, load_arrivals
-from tallystick_demo.economy.day import NS_PER_S, Day, clock
-from tallystick_demo.economy.netting import passed_on
-from tallystick_demo.economy.offers import (
+from tallystick_demo.data.request_traces import Arrival, Trace, load_arrivals
+from tallystick_demo.economy.model_prices import (
     OFFERS,
     PRICE_LISTS,
     PRICES_AT_NS,
@@ -20,8 +18,10 @@ from tallystick_demo.economy.offers import (
     moved,
     price_list,
 )
-from tallystick_demo.economy.plan import DAY_MS, Plan, Role, Way, make_plan
+from tallystick_demo.economy.netting import passed_on
 from tallystick_demo.economy.rate_cards import LEAD_NS, dearest_nano, set_times
+from tallystick_demo.economy.request_plan import DAY_MS, Plan, Role, Way, make_plan
+from tallystick_demo.economy.simulated_day import NS_PER_S, Day, clock
 from tallystick_demo.economy.vouchers import chained
 
 ALL = 20_000

@@ -43,7 +43,7 @@ from tallystick_cluster.manage import (
     wait_answer,
     wait_ready,
 )
-from tallystick_cluster.ports import reassign_taken_ports
+from tallystick_cluster.port_reassignment import reassign_taken_ports
 from tallystick_ledger import rules
 from tallystick_ledger.genesis import Genesis
 from tallystick_node.config import NodeConfig

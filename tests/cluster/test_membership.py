@@ -20,9 +20,9 @@ from tallystick_cluster.errors import AdditionCancelledError, ClusterError
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.manage import log_tail, stop_nodes, wait_ready
 from tallystick_cluster.membership import add_node, remove_node
-from tallystick_cluster.traffic import setup_traffic
+from tallystick_cluster.random_transfers import setup_traffic
 from tallystick_demo.acknowledgements import AcknowledgementLog
-from tallystick_demo.stores import compare, read_holdings
+from tallystick_demo.node_store_checks import compare, read_holdings
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.membership import Membership
 from tallystick_node.fatal_errors import ExitCode

@@ -15,8 +15,8 @@ from tests.cluster.nodes import Nodes, until_async
 
 from tallystick import AsyncClient, Signer
 from tallystick.errors import ConnectionFailed
-from tallystick_cluster.population import fresh_id, sealed
-from tallystick_cluster.traffic import Party, Traffic, setup_traffic
+from tallystick_cluster.funded_principals import fresh_id, sealed
+from tallystick_cluster.random_transfers import Party, Traffic, setup_traffic
 from tallystick_demo.acknowledgements import Acknowledgement, AcknowledgementLog
 from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import Amount

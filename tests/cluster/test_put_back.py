@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from tests.cluster.nodes import Nodes, until
 
-from tallystick_cluster.traffic import setup_traffic
+from tallystick_cluster.random_transfers import setup_traffic
 from tallystick_demo.acknowledgements import AcknowledgementLog
 from tallystick_node.consensus.actions import AlarmKind
 from tallystick_node.consensus.stale_replica import ORIGINAL_FILE

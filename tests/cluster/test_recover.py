@@ -13,7 +13,7 @@ from typer.testing import CliRunner, Result
 from tallystick.cli import app
 from tallystick_cluster.layout import CLUSTER_FILE, ClusterLayout
 from tallystick_cluster.manage import kill_node, stop_nodes, wait_ready
-from tallystick_cluster.traffic import setup_traffic
+from tallystick_cluster.random_transfers import setup_traffic
 from tallystick_demo.acknowledgements import AcknowledgementLog
 from tallystick_node.admin.key_backup import keep, keep_of
 from tallystick_node.consensus.stale_replica import votes_again

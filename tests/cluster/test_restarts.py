@@ -15,15 +15,15 @@ from tests.cluster.nodes import CALL_TIMEOUT_S, Nodes, forget
 
 from tallystick import Signer
 from tallystick.errors import ConnectionFailed
-from tallystick_cluster.traffic import Party, Traffic, setup_traffic
+from tallystick_cluster.random_transfers import Party, Traffic, setup_traffic
 from tallystick_demo.acknowledgements import AcknowledgementLog
-from tallystick_demo.stores import open_store
+from tallystick_demo.node_store_checks import open_store
 from tallystick_ledger.encoding.block import Block
 from tallystick_ledger.ids import EnvelopeId
 from tallystick_node.fatal_errors import ExitCode
 from tallystick_node.peers.identity import DATABASE_DIRECTORY, initialise
 from tallystick_node.storage.database import Database
-from tallystick_node.storage.rows import index_key
+from tallystick_node.storage.row_encoding import index_key
 from tallystick_node.storage.sync_mark import MARK_FILE
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]

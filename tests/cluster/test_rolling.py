@@ -10,11 +10,11 @@ import pytest
 from grpc import aio
 from tests.cluster.nodes import Nodes
 
-from tallystick_cluster import rolling
+from tallystick_cluster import rolling_restart
 from tallystick_cluster.errors import NodeFailedError, NodeStateError, NotReadyError
 from tallystick_cluster.layout import create_cluster
 from tallystick_cluster.manage import NodeState, process_of
-from tallystick_cluster.rolling import restart_nodes
+from tallystick_cluster.rolling_restart import restart_nodes
 from tallystick_ledger.codes import Code
 from tallystick_node.peers.identity import INCARNATION_FILE
 from tallystick_proto.transport import wire
@@ -81,11 +81,11 @@ class Machine:
         self.leader = 1
         self.stopped: list[int] = []
         self.behind = 0  # number of polls for which the last started node still lags
-        monkeypatch.setattr(rolling, "node_states", self._states)
-        monkeypatch.setattr(rolling, "process_of", lambda *_: object())
-        monkeypatch.setattr(rolling, "stop_nodes", self._stop)
-        monkeypatch.setattr(rolling, "start_node", lambda *_: None)
-        monkeypatch.setattr(rolling, "POLL_S", 0.0)
+        monkeypatch.setattr(rolling_restart, "node_states", self._states)
+        monkeypatch.setattr(rolling_restart, "process_of", lambda *_: object())
+        monkeypatch.setattr(rolling_restart, "stop_nodes", self._stop)
+        monkeypatch.setattr(rolling_restart, "start_node", lambda *_: None)
+        monkeypatch.setattr(rolling_restart, "POLL_S", 0.0)
 
     def _stop(self, _: object, raft_ids: list[int]) -> None:
         assert self.behind <= 0, "a node was stopped before the one before it had caught up"
@@ -139,7 +139,7 @@ def test_a_second_restart_waits_for_the_first(
             assert machine.stopped == []
         stop_node(_, raft_ids)
 
-    monkeypatch.setattr(rolling, "stop_nodes", stop)
+    monkeypatch.setattr(rolling_restart, "stop_nodes", stop)
     assert restart_nodes(layout) == [2, 3, 1]
     second.join()
     assert sorted(machine.stopped[3:]) == [1, 2, 3]

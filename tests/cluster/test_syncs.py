@@ -11,7 +11,7 @@ import random
 import pytest
 from tests.cluster.nodes import Nodes
 
-from tallystick_cluster.traffic import setup_traffic
+from tallystick_cluster.random_transfers import setup_traffic
 from tallystick_demo.acknowledgements import AcknowledgementLog
 from tallystick_ledger.codes import Code
 

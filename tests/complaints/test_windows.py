@@ -10,7 +10,7 @@ from tests.differential.builders import raw
 from tallystick.texts import zone_tables
 from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import LedgerId
-from tallystick_ledger.zones import zone_id
+from tallystick_ledger.time_zones import zone_id
 
 HOUR_NS = 3_600 * SECOND_NS
 SINCE, UNTIL = datetime(2026, 1, 1, tzinfo=UTC), datetime(2028, 1, 1, tzinfo=UTC)

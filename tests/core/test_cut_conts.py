@@ -12,7 +12,7 @@ from tests.differential.engines import SpecEngine
 from tests.differential.generators.blocks import random_block
 from tests.differential.population import World, first_block, random_genesis
 
-from tallystick_ledger.citations import Postings
+from tallystick_ledger.cited_payments import Postings
 from tallystick_ledger.encoding.block import Block
 from tallystick_ledger.spec import apply_block
 

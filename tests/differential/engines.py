@@ -13,7 +13,7 @@ from typing import Final, Protocol, Self, TypeVar
 
 from tallystick_core import Applied, Kernel
 
-from tallystick_ledger.citations import Postings
+from tallystick_ledger.cited_payments import Postings
 from tallystick_ledger.errors import MalformedError
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.ids import (

@@ -11,7 +11,7 @@ from typing import Final, TypeVar
 
 from tests.differential.builders import raw, raw_grants
 
-from tallystick_ledger.citations import Citation, Postings
+from tallystick_ledger.cited_payments import Citation, Postings
 from tallystick_ledger.genesis import Caps, Genesis, GenesisNode
 from tallystick_ledger.ids import (
     EnvelopeId,

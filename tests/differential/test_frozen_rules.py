@@ -12,7 +12,7 @@ from typing import Final
 import pytest
 from tests.differential.test_vectors import load
 
-from tallystick_ledger.citations import Postings
+from tallystick_ledger.cited_payments import Postings
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.records import ReferenceWindow
 from tallystick_ledger.rules import THIRD, Rules

@@ -28,7 +28,7 @@ from tests.differential.mutants.reprice import REPRICE_MUTANTS
 from tests.differential.recording import Recording
 from tests.differential.shrink import shrink
 
-from tallystick_ledger.citations import Citation
+from tallystick_ledger.cited_payments import Citation
 from tallystick_ledger.codes import Code
 from tallystick_ledger.encoding.envelope import Envelope
 from tallystick_ledger.ids import AccountId, Amount, PrincipalId, SequenceNumber, TimestampNs
@@ -41,13 +41,13 @@ from tallystick_ledger.spec import (
     channels,
     corrections,
     envelopes,
-    metering,
-    money,
+    hold_lifecycle,
     prune,
     registry,
     reserving,
     signer,
     tables,
+    transfer,
     units,
 )
 from tallystick_ledger.spec.refusal import Refused, require
@@ -173,7 +173,7 @@ def funds_held_counts_as_had(patch: pytest.MonkeyPatch) -> None:
     def check_funds(account: AccountRow, amount: int) -> None:
         require(amount <= account.available, Code.INSUFFICIENT_FUNDS)
 
-    patch.setattr(money, "check_funds", check_funds)
+    patch.setattr(transfer, "check_funds", check_funds)
 
 
 def strangers_accounts_can_pay(patch: pytest.MonkeyPatch) -> None:
@@ -183,7 +183,7 @@ def strangers_accounts_can_pay(patch: pytest.MonkeyPatch) -> None:
             raise Refused(code)
         return row
 
-    patch.setattr(money, "own_account", own_account)
+    patch.setattr(transfer, "own_account", own_account)
 
 
 def key_lives_a_nanosecond_longer(patch: pytest.MonkeyPatch) -> None:
@@ -194,12 +194,12 @@ def key_lives_a_nanosecond_longer(patch: pytest.MonkeyPatch) -> None:
 
 
 def sweep_comes_a_nanosecond_late(patch: pytest.MonkeyPatch) -> None:
-    original = metering.sweep
+    original = hold_lifecycle.sweep
 
     def sweep(state: State, timestamp_ns: TimestampNs, index: int, limit: int) -> Swept:
         return original(state, TimestampNs(timestamp_ns - 1), index, limit)
 
-    patch.setattr(metering, "sweep", sweep)
+    patch.setattr(hold_lifecycle, "sweep", sweep)
 
 
 def sweep_goes_by_id_alone(patch: pytest.MonkeyPatch) -> None:
@@ -224,13 +224,13 @@ def sweep_goes_by_id_alone(patch: pytest.MonkeyPatch) -> None:
 
 
 def expiry_of_nothing_has_no_effect(patch: pytest.MonkeyPatch) -> None:
-    original = metering.sweep
+    original = hold_lifecycle.sweep
 
     def sweep(state: State, timestamp_ns: TimestampNs, index: int, limit: int) -> Swept:
         swept, effects = original(state, timestamp_ns, index, limit)
         return swept, [effect for effect in effects if effect.amount]
 
-    patch.setattr(metering, "sweep", sweep)
+    patch.setattr(hold_lifecycle, "sweep", sweep)
 
 
 def payer_may_release(patch: pytest.MonkeyPatch) -> None:
@@ -241,12 +241,12 @@ def payer_may_release(patch: pytest.MonkeyPatch) -> None:
             raise Refused(Code.HOLD_NOT_FOUND)
         return row
 
-    patch.setattr(metering, "_hold_of_payee", hold_of_either)
+    patch.setattr(hold_lifecycle, "_hold_of_payee", hold_of_either)
 
 
 def ended_is_ended(patch: pytest.MonkeyPatch) -> None:
     every_end = (HoldStatus.CAPTURED, HoldStatus.RELEASED, HoldStatus.EXPIRED)
-    patch.setattr(metering, "_ENDED_BY_PAYEE", every_end)
+    patch.setattr(hold_lifecycle, "_ENDED_BY_PAYEE", every_end)
 
 
 def nothing_is_undone(patch: pytest.MonkeyPatch) -> None:
@@ -269,7 +269,7 @@ def aborted_without_detail(patch: pytest.MonkeyPatch) -> None:
 
 
 def references_are_not_remembered(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(money, "remember_reference", lambda *_, **__: None)
+    patch.setattr(transfer, "remember_reference", lambda *_, **__: None)
 
 
 def references_have_no_cap(patch: pytest.MonkeyPatch) -> None:
@@ -380,7 +380,7 @@ def channels_are_forgotten_at_once(patch: pytest.MonkeyPatch) -> None:
 
 
 def the_payee_may_extend(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(metering, "_hold_of_payer", metering._hold_of_party)
+    patch.setattr(hold_lifecycle, "_hold_of_payer", hold_lifecycle._hold_of_party)
 
 
 def an_extended_hold_expires_as_before(patch: pytest.MonkeyPatch) -> None:

@@ -18,7 +18,7 @@ from tallystick_ledger.codes import Code
 from tallystick_ledger.limits import MIN_NOTICE_NS
 from tallystick_ledger.results import Effect
 from tallystick_ledger.state_rows import PairRow, Table
-from tallystick_ledger.zones import zone_id
+from tallystick_ledger.time_zones import zone_id
 
 PAGE: Final = (Path(__file__).resolve().parents[2] / "docs/internals/semantics.md").read_text(
     "utf-8"

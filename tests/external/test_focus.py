@@ -7,14 +7,14 @@ import pytest
 from tests.client.statements.test_export import POSTING, focus_rows, focus_rows_of_every_cause
 from tests.external.focus_model import CURRENCIES, MODEL, Verdict, check, summary
 
-from tallystick.statements import focus
+from tallystick.statements import finops_focus_export
 
 SUPPORTED = frozenset({"ACCOUNT_NAMING_SUPPORTED", "SUB_ACCOUNT_SUPPORTED"})
 
 
 def test_charges_satisfy_the_focus_requirement_model(tmp_path: Path) -> None:
     rows = focus_rows_of_every_cause(tmp_path)
-    verdicts = check(focus.COLUMNS, rows, SUPPORTED)
+    verdicts = check(finops_focus_export.COLUMNS, rows, SUPPORTED)
     print(summary(verdicts))
     assert len(verdicts) == len(MODEL["ModelRules"]) == 621
     assert [name for name, verdict in verdicts.items() if verdict is Verdict.BROKEN] == []
@@ -41,13 +41,13 @@ def test_charges_satisfy_the_focus_requirement_model(tmp_path: Path) -> None:
 )
 def test_the_checker_finds_what_is_wrong(tmp_path: Path, column: str, value: str | None) -> None:
     (row,) = focus_rows(tmp_path, POSTING)
-    verdicts = check(focus.COLUMNS, [{**row, column: value}], SUPPORTED)
+    verdicts = check(finops_focus_export.COLUMNS, [{**row, column: value}], SUPPORTED)
     broken = {name for name, verdict in verdicts.items() if verdict is Verdict.BROKEN}
     assert any(name.startswith((column, "ServiceSubcategory")) for name in broken)
-    without = [each for each in focus.COLUMNS if each != column]
+    without = [each for each in finops_focus_export.COLUMNS if each != column]
     absent = check(without, [row], SUPPORTED)
     assert any(verdict is Verdict.BROKEN for verdict in absent.values())
 
 
 def test_the_currencies_match_the_model() -> None:
-    assert focus.CURRENCIES == CURRENCIES
+    assert finops_focus_export.CURRENCIES == CURRENCIES

@@ -6,7 +6,7 @@ import pytest
 from tests.external import data
 
 from tallystick_ledger.errors import ProofError
-from tallystick_ledger.proofs.notes import Note, NoteKey
+from tallystick_ledger.proofs.signed_notes import Note, NoteKey
 
 CASES: Final = data.read_json("vectors/c2sp-notes/signed_notes.json")
 

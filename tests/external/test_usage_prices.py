@@ -35,8 +35,8 @@ from tallystick.prices import (
     UsageRefused,
 )
 from tallystick.prices.adapters import detect, read_usage
-from tallystick.prices.card import Served
-from tallystick.prices.ledger import ledger_card
+from tallystick.prices.ledger_records import ledger_card
+from tallystick.prices.rate_card import Served
 
 Json = dict[str, Any]
 

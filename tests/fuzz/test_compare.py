@@ -6,7 +6,7 @@ import pytest
 from tests.fuzz import compare
 
 from tallystick_ledger.codes import Code
-from tallystick_ledger.spec import money
+from tallystick_ledger.spec import transfer
 from tallystick_ledger.spec.refusal import require
 from tallystick_ledger.state_rows import AccountRow
 
@@ -32,7 +32,7 @@ def test_a_wrong_variant_of_a_rule_is_seen(
     def check_funds(account: AccountRow, amount: int) -> None:
         require(amount <= account.available, Code.INSUFFICIENT_FUNDS)
 
-    monkeypatch.setattr(money, "check_funds", check_funds)
+    monkeypatch.setattr(transfer, "check_funds", check_funds)
     assert "FUNDS_HELD" in "\n".join(compare.disagreements(found))
 
 

@@ -9,7 +9,7 @@ from pathlib import Path
 from tallystick import Client, PrincipalId, Signer, SigningKey
 from tallystick.texts.address_book import AccountEntry, UnitEntry, load_book
 from tallystick_cluster.commands.cluster import make_cluster
-from tallystick_cluster.genesis_terms import Terms
+from tallystick_cluster.genesis_parameters import Terms
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.manage import start_all, stop_nodes
 from tallystick_gateway import Route, issue_api_key, open_gateway

@@ -12,7 +12,7 @@ from tests.gateway.test_refusals import leave_only
 
 from tallystick import CaptureSource, Meter, NameKind
 from tallystick_gateway import Gateway, limits
-from tallystick_gateway.billing.journal import Journal
+from tallystick_gateway.billing.hold_journal import Journal
 from tallystick_ledger.records import Extend, Reserve
 
 SERVER, ESTIMATE = CaptureSource.PROVIDER_REPORTED, CaptureSource.GATEWAY_COUNTED

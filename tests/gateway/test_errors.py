@@ -12,7 +12,7 @@ from tests.gateway.test_refusals import leave_only
 
 from tallystick import LimitOf, Meter, Scope, Signer, SigningKey
 from tallystick_gateway import Gateway, Payer, limits
-from tallystick_gateway.billing.journal import Journal
+from tallystick_gateway.billing.hold_journal import Journal
 
 SECRET = "upstream-0123456789abcdef"
 AT_END = {"running_usage": False}

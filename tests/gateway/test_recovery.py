@@ -11,7 +11,7 @@ from tests.gateway.test_leaving import until
 
 from tallystick import CaptureSource, ConfigurationError, HoldId, Meter, Usage
 from tallystick_gateway import Gateway
-from tallystick_gateway.billing.journal import Journal, OpenHold, Used
+from tallystick_gateway.billing.hold_journal import Journal, OpenHold, Used
 from tallystick_gateway.billing.pricing import by_card
 from tallystick_gateway.errors import JournalFull
 
@@ -102,7 +102,7 @@ def test_a_journal_without_room_to_be_written_anew_goes_on(
     monkeypatch.setattr("tallystick_gateway.limits.JOURNAL_BYTES", 200)
     journal = begun(tmp_path / "journal")
     with monkeypatch.context() as meanwhile:
-        meanwhile.setattr("tallystick_gateway.billing.journal.write_text", is_full)
+        meanwhile.setattr("tallystick_gateway.billing.hold_journal.write_text", is_full)
         for hold in HOLDS * 3:
             journal.add(hold, OpenHold(1))
             journal.remove(hold)
@@ -213,7 +213,7 @@ async def test_a_start_on_a_full_disk_charges_what_is_left_and_only_that(
     await place.market.client.holds.capture_usage(
         charged, usage, final=True, signer=place.market.payee
     )
-    monkeypatch.setattr("tallystick_gateway.billing.journal.write_text", is_full)
+    monkeypatch.setattr("tallystick_gateway.billing.hold_journal.write_text", is_full)
     async with Gateway(place.settings()):
         await until(lambda: place.held == 0)
     assert place.earned == 2 * 7 * INPUT

@@ -3,7 +3,7 @@
 import pytest
 
 from tallystick_gateway import limits
-from tallystick_gateway.apis.assembly import Assembly
+from tallystick_gateway.apis.chunk_assembly import Assembly
 from tallystick_gateway.apis.sse import EventParser
 from tallystick_gateway.errors import UpstreamError
 from tallystick_gateway.json_codec import Verbatim, dumps, parse_response

@@ -3,8 +3,8 @@
 import pytest
 
 from tallystick import Usage, parse_usage
-from tallystick_gateway.billing.tracker import UsageTracker
 from tallystick_gateway.billing.usage import read_usage
+from tallystick_gateway.billing.usage_tracker import UsageTracker
 
 
 def usage(prompt, output, **more):

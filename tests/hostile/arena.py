@@ -19,8 +19,8 @@ from grpc import aio
 from tests.cluster.nodes import Nodes
 
 from tallystick.results import OUTCOME
-from tallystick_cluster.population import fresh_id, sealed
-from tallystick_cluster.traffic import UNDECIDED, Party, Traffic
+from tallystick_cluster.funded_principals import fresh_id, sealed
+from tallystick_cluster.random_transfers import UNDECIDED, Party, Traffic
 from tallystick_demo.acknowledgements import Acknowledgement, AcknowledgementLog
 from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import Amount, EnvelopeId

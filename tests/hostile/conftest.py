@@ -6,7 +6,7 @@ import pytest
 from tests.cluster.nodes import nodes_in
 from tests.hostile.arena import Arena, same_leader
 
-from tallystick_cluster.traffic import setup_traffic
+from tallystick_cluster.random_transfers import setup_traffic
 from tallystick_demo.acknowledgements import AcknowledgementLog
 
 

@@ -9,8 +9,8 @@ import pytest
 from tests.hostile.arena import MIB, Arena, codes, status_of
 from tests.hostile.forgery import flipped, forged_message, spoilt
 
-from tallystick_cluster.population import fresh_id, sealed
-from tallystick_cluster.traffic import submitter
+from tallystick_cluster.funded_principals import fresh_id, sealed
+from tallystick_cluster.random_transfers import submitter
 from tallystick_ledger.codes import Code
 from tallystick_ledger.encoding.envelope import seal
 from tallystick_ledger.ids import LedgerId, TimestampNs, new_envelope_id

@@ -16,7 +16,7 @@ from tallystick_ledger.ids import (
     ZoneId,
 )
 from tallystick_ledger.records import kinds
-from tallystick_ledger.zones import ZoneTable
+from tallystick_ledger.time_zones import ZoneTable
 
 A: Final = AccountId(b"a" * 16)
 B: Final = AccountId(b"b" * 16)

@@ -3,7 +3,7 @@
 from typing import Final
 
 from tallystick_ledger import ids
-from tallystick_ledger.encoding import cont
+from tallystick_ledger.encoding import continuation_records
 from tallystick_ledger.encoding.envelope import Envelope, seal
 from tallystick_ledger.genesis import Genesis, GenesisNode
 from tallystick_ledger.ids import (
@@ -15,8 +15,8 @@ from tallystick_ledger.ids import (
 )
 from tallystick_ledger.proofs import checkpoints, merkle
 from tallystick_ledger.proofs.leaf import Leaf
-from tallystick_ledger.proofs.notes import Note
 from tallystick_ledger.proofs.receipts import ProvedEffect, SignedReceipt
+from tallystick_ledger.proofs.signed_notes import Note
 from tallystick_ledger.records import Transfer
 from tallystick_ledger.records.base import CONT_HASH_RANGE
 from tallystick_ledger.results import OK_RESULT, Cause, Effect
@@ -109,10 +109,10 @@ def receipt(index: int = 1, *, leaf_index: int = 1) -> SignedReceipt:
 
 def receipt_with_conts() -> SignedReceipt:
     """Returns a receipt for a ledger's only record, which has one CONT."""
-    conts = cont.encode(b"usage", b"\x05" * 16)
+    conts = continuation_records.encode(b"usage", b"\x05" * 16)
     head = bytearray(record(3))
     head[4:6] = (1).to_bytes(2, "little")
-    head[slice(*CONT_HASH_RANGE)] = cont.cont_hash(conts)
+    head[slice(*CONT_HASH_RANGE)] = continuation_records.cont_hash(conts)
     records = [bytes(head), conts]
     leaf = leaf_of(envelope(*records), 1, [])
     checkpoint = note((1, leaf.leaf_hash()))

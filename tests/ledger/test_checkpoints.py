@@ -9,7 +9,7 @@ from tests.ledger.receipt_samples import GENESIS, NODE_KEYS, TIME_NS, note
 from tallystick_ledger.errors import FieldError, ProofError
 from tallystick_ledger.proofs import checkpoints, merkle
 from tallystick_ledger.proofs.checkpoints import Checkpoint
-from tallystick_ledger.proofs.notes import Note, NoteKey
+from tallystick_ledger.proofs.signed_notes import Note, NoteKey
 
 ROOT: Final = b"\x07" * 32
 TREE: Final = (5, ROOT)

@@ -9,7 +9,7 @@ from tests.vectors import worked_example
 
 from tallystick_ledger import genesis, ids, limits, netting, results, state_rows
 from tallystick_ledger.codes import Code
-from tallystick_ledger.encoding import block, cont, envelope
+from tallystick_ledger.encoding import block, continuation_records, envelope
 from tallystick_ledger.governance import node_recovery
 from tallystick_ledger.proofs import leaf, receipts
 from tallystick_ledger.records import exchange, quote, upgrade
@@ -98,7 +98,7 @@ def test_domains() -> None:
         keys.POSSESSION_DOMAIN,
         ids.OBJECT_DOMAIN,
         ids.ZONE_DOMAIN,
-        cont.CONT_DOMAIN,
+        continuation_records.CONT_DOMAIN,
         vouchers.VOUCHER_DOMAIN,
         quote.QUOTE_DOMAIN,
         exchange.EXCHANGE_DOMAIN,

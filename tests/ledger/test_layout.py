@@ -5,7 +5,15 @@ from typing import Final
 
 import pytest
 
-from tallystick_ledger.encoding.layout import Layout, id_at, ids_at, or_none, u8_at, u16_at, u128_at
+from tallystick_ledger.encoding.binary_layout import (
+    Layout,
+    id_at,
+    ids_at,
+    or_none,
+    u8_at,
+    u16_at,
+    u128_at,
+)
 from tallystick_ledger.records import Flags, Scope
 
 LAYOUT: Final = Layout(

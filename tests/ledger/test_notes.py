@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from tallystick_ledger.errors import FieldError, ProofError
 from tallystick_ledger.limits import MAX_NOTE_CHARACTERS
-from tallystick_ledger.proofs.notes import KeyType, Note, NoteKey, NoteSignature
+from tallystick_ledger.proofs.signed_notes import KeyType, Note, NoteKey, NoteSignature
 from tallystick_ledger.signing.keys import SigningKey
 
 TEXT: Final = "example.org/log\n1\nnothing\n"

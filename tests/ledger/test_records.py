@@ -11,7 +11,7 @@ from tests.ledger.exchange_samples import TAKEN
 
 from tallystick_ledger import limits, records
 from tallystick_ledger.codes import Code
-from tallystick_ledger.encoding import cont
+from tallystick_ledger.encoding import continuation_records
 from tallystick_ledger.errors import FieldError, MalformedError, RecordError
 from tallystick_ledger.ids import (
     AccountId,
@@ -447,7 +447,7 @@ def test_a_wrong_shape_gets_its_code(spoiled: Spoiled) -> None:
 
 @pytest.mark.parametrize("record", [record for record in ALL if record not in WITH_CONTS])
 def test_others_have_no_conts(record: records.Record) -> None:
-    data = _patched(_encode(record), 4, b"\1") + cont.encode(b"x", b"n" * 16)
+    data = _patched(_encode(record), 4, b"\1") + continuation_records.encode(b"x", b"n" * 16)
     with pytest.raises(RecordError) as caught:
         records.decode(data)
     assert caught.value.code is Code.CONT_NOT_ALLOWED
@@ -468,7 +468,7 @@ def test_the_first_check_that_fails_gives_the_code(changes: dict[int, bytes], co
     for offset, value in changes.items():
         data = _patched(data, offset, value)
     if data[4]:
-        data += cont.encode(b"x", b"n" * 16)
+        data += continuation_records.encode(b"x", b"n" * 16)
     with pytest.raises(RecordError) as caught:
         records.decode(data)
     assert caught.value.code is code
@@ -519,7 +519,7 @@ def test_names_fill_as_many_conts_as_they_need(length: int) -> None:
     assert len(data) == 128 * (1 + -(-max(0, length - 64) // 104))
     assert records.decode(data) == name
     if name.cont_count:
-        assert data[80:112] == cont.cont_hash(data[128:])
+        assert data[80:112] == continuation_records.cont_hash(data[128:])
 
 
 @pytest.mark.parametrize("text", ["", "x" * 257, "é" * 129, "a\nb", "\ud800"])
@@ -553,20 +553,20 @@ def test_another_kind_is_not_read() -> None:
 
 @given(st.binary(max_size=400))
 def test_conts_hold_their_content(content: bytes) -> None:
-    count = cont.cont_count(len(content))
-    conts = cont.encode(content, b"n" * 16 * count)
+    count = continuation_records.cont_count(len(content))
+    conts = continuation_records.encode(content, b"n" * 16 * count)
     assert len(conts) == 128 * count
-    assert cont.content(conts) == content.ljust(104 * count, b"\0")
+    assert continuation_records.content(conts) == content.ljust(104 * count, b"\0")
 
 
 def test_no_more_than_64_conts() -> None:
-    assert len(cont.encode(bytes(104 * 64), b"n" * 16 * 64)) == 128 * 64
+    assert len(continuation_records.encode(bytes(104 * 64), b"n" * 16 * 64)) == 128 * 64
     with pytest.raises(FieldError):
-        cont.encode(bytes(104 * 64 + 1), b"n" * 16 * 65)
+        continuation_records.encode(bytes(104 * 64 + 1), b"n" * 16 * 65)
 
 
 def test_torn_conts_have_no_content() -> None:
     with pytest.raises(MalformedError):
-        cont.content(cont.encode(b"x", b"n" * 16)[:-1])
+        continuation_records.content(continuation_records.encode(b"x", b"n" * 16)[:-1])
     with pytest.raises(MalformedError):
-        cont.content(_encode(TRANSFER))
+        continuation_records.content(_encode(TRANSFER))

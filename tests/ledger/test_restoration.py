@@ -10,7 +10,7 @@ from tallystick_ledger.errors import FieldError, ProofError
 from tallystick_ledger.governance import restore
 from tallystick_ledger.governance.restore import Restoration
 from tallystick_ledger.proofs import checkpoints
-from tallystick_ledger.proofs.notes import Note
+from tallystick_ledger.proofs.signed_notes import Note
 from tallystick_ledger.signing.keys import SigningKey
 
 ROOT: Final = b"\x07" * 32

@@ -60,7 +60,7 @@ from tallystick_ledger.state_rows import (
     Row,
     WindowStatus,
 )
-from tallystick_ledger.zones import ZoneTable
+from tallystick_ledger.time_zones import ZoneTable
 
 P: Final = PrincipalId(b"p" * 16)
 ACCOUNT: Final = state_rows.AccountRow(

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from tallystick_ledger.config.documents import (
+from tallystick_ledger.config.toml_json_parsing import (
     did_you_mean,
     json_error,
     parse_json,

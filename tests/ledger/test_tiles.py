@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tallystick_ledger.errors import FieldError, ProofError
-from tallystick_ledger.proofs import merkle, tiles
+from tallystick_ledger.proofs import merkle, merkle_tiles
 
 COUNT: Final = 70_000  # three levels
 HASHES: Final = [hashlib.sha256(b"%d" % index).digest() for index in range(COUNT)]
@@ -17,11 +17,13 @@ HASHES: Final = [hashlib.sha256(b"%d" % index).digest() for index in range(COUNT
 def levels() -> list[list[bytes]]:
     """Computes the roots of all full subtrees of 256^L leaves from the definition."""
     found = [HASHES]
-    while len(found[-1]) >= tiles.LEVEL_WIDTH:
+    while len(found[-1]) >= merkle_tiles.LEVEL_WIDTH:
         below = found[-1]
-        whole = len(below) - len(below) % tiles.LEVEL_WIDTH
-        starts = range(0, whole, tiles.LEVEL_WIDTH)
-        found.append([merkle.root_of_hashes(below[at : at + tiles.LEVEL_WIDTH]) for at in starts])
+        whole = len(below) - len(below) % merkle_tiles.LEVEL_WIDTH
+        starts = range(0, whole, merkle_tiles.LEVEL_WIDTH)
+        found.append(
+            [merkle.root_of_hashes(below[at : at + merkle_tiles.LEVEL_WIDTH]) for at in starts]
+        )
     return found
 
 
@@ -29,7 +31,7 @@ LEVELS: Final = levels()
 
 
 def read(level: int, first: int, count: int) -> bytes:
-    assert 0 < count < tiles.LEVEL_WIDTH
+    assert 0 < count < merkle_tiles.LEVEL_WIDTH
     found = LEVELS[level][first : first + count]
     assert len(found) == count
     return b"".join(found)
@@ -37,22 +39,22 @@ def read(level: int, first: int, count: int) -> bytes:
 
 @pytest.mark.parametrize("size", [1, 2, 3, 7, 255, 256, 257, 600, 65_535, 65_536, 65_537, COUNT])
 def test_roots(size: int) -> None:
-    assert tiles.root(read, size) == merkle.root_of_hashes(HASHES[:size])
+    assert merkle_tiles.root(read, size) == merkle.root_of_hashes(HASHES[:size])
 
 
 def test_the_empty_tree() -> None:
-    assert tiles.root(read, 0) == merkle.EMPTY_ROOT
+    assert merkle_tiles.root(read, 0) == merkle.EMPTY_ROOT
     with pytest.raises(FieldError):
-        tiles.inclusion_proof(read, 0, 0)
+        merkle_tiles.inclusion_proof(read, 0, 0)
     with pytest.raises(FieldError):
-        tiles.consistency_proof(read, 0, 5)
+        merkle_tiles.consistency_proof(read, 0, 5)
 
 
 @given(st.data())
 def test_inclusion(data: st.DataObject) -> None:
     size = data.draw(st.integers(1, 1_100))
     index = data.draw(st.integers(0, size - 1))
-    proof = tiles.inclusion_proof(read, index, size)
+    proof = merkle_tiles.inclusion_proof(read, index, size)
     assert proof == merkle.inclusion_proof(HASHES[:size], index)
     assert len(proof) == merkle.path_length(index, size)
 
@@ -61,16 +63,18 @@ def test_inclusion(data: st.DataObject) -> None:
 def test_consistency(data: st.DataObject) -> None:
     size = data.draw(st.integers(1, 1_100))
     old = data.draw(st.integers(1, size))
-    assert tiles.consistency_proof(read, old, size) == merkle.consistency_proof(HASHES[:size], old)
+    assert merkle_tiles.consistency_proof(read, old, size) == merkle.consistency_proof(
+        HASHES[:size], old
+    )
 
 
 @given(st.integers(0, COUNT - 1), st.integers(1, COUNT))
 def test_proofs_over_all_levels_verify(index: int, size: int) -> None:
-    root, old_root = tiles.root(read, COUNT), tiles.root(read, size)
-    proof = tiles.inclusion_proof(read, index, COUNT)
+    root, old_root = merkle_tiles.root(read, COUNT), merkle_tiles.root(read, size)
+    proof = merkle_tiles.inclusion_proof(read, index, COUNT)
     merkle.verify_inclusion(HASHES[index], index, COUNT, proof, root)
     merkle.verify_consistency(
-        size, old_root, COUNT, root, tiles.consistency_proof(read, size, COUNT)
+        size, old_root, COUNT, root, merkle_tiles.consistency_proof(read, size, COUNT)
     )
 
 

@@ -20,19 +20,19 @@ from typer.testing import CliRunner, Result
 
 from tallystick_cluster.manage import PID_FILE
 from tallystick_ledger.limits import BLOCK_HEADER_BYTES, MAX_RECORDS
+from tallystick_loadtests.baselines.baseline_interface import PeerName
 from tallystick_loadtests.baselines.comparison import PEERS
-from tallystick_loadtests.baselines.peer import PeerName
 from tallystick_loadtests.bench import app
 from tallystick_loadtests.errors import PeerMissingError
-from tallystick_loadtests.outcome import header_digests
 from tallystick_loadtests.profiles import Profile
 from tallystick_loadtests.progress import Screen
 from tallystick_loadtests.readback import ROCKS_DIRECTORY
+from tallystick_loadtests.response_counts import header_digests
 from tallystick_loadtests.session import READ_NODE, Session
 from tallystick_node.peers.identity import DATABASE_DIRECTORY
 from tallystick_node.storage.database import Database
 from tallystick_node.storage.log import STATE_KEY
-from tallystick_node.storage.rows import StateRow, index_key
+from tallystick_node.storage.row_encoding import StateRow, index_key
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 

@@ -12,8 +12,8 @@ from rich.console import Console
 from typer.testing import CliRunner
 
 from tallystick_loadtests.baselines import etcd, postgres
+from tallystick_loadtests.baselines.baseline_interface import Figures
 from tallystick_loadtests.baselines.comparison import Comparison, Comparisons, Pair
-from tallystick_loadtests.baselines.peer import Figures
 from tallystick_loadtests.baselines.programs import Programs, environment_without, wait_until
 from tallystick_loadtests.baselines.table import print_comparisons
 from tallystick_loadtests.bench import app

@@ -8,17 +8,17 @@ from pathlib import Path
 
 import pytest
 
-from tallystick_cluster.traffic import quantiles
+from tallystick_cluster.random_transfers import quantiles
 from tallystick_ledger.codes import Code
 from tallystick_loadtests.errors import InvalidRunError, LoadNotPreparedError
-from tallystick_loadtests.outcome import Outcome, header_digests
-from tallystick_loadtests.phases import parse
+from tallystick_loadtests.phase_latencies import parse
 from tallystick_loadtests.plot import plot_sweep
 from tallystick_loadtests.report import require_valid
+from tallystick_loadtests.resource_usage import directory_bytes
+from tallystick_loadtests.response_counts import Outcome, header_digests
 from tallystick_loadtests.swarm.directory import LoadDirectory
-from tallystick_loadtests.swarm.figures import requests_of
-from tallystick_loadtests.swarm.pool import Pool
-from tallystick_loadtests.usage import directory_bytes
+from tallystick_loadtests.swarm.envelope_pool import Pool
+from tallystick_loadtests.swarm.report_statistics import requests_of
 from tallystick_node.storage.disk_space import RESERVE_FILE
 from tallystick_proto.transport import wire
 

@@ -4,17 +4,17 @@ from collections.abc import Iterator
 
 import pytest
 
-from tallystick_cluster.population import Population, plan_population
+from tallystick_cluster.funded_principals import Population, plan_population
 from tallystick_ledger.encoding.envelope import split_envelopes
 from tallystick_ledger.ids import LedgerId, object_id
 from tallystick_ledger.limits import ID_BYTES, MAX_ENVELOPE_BYTES, MAX_RECORDS, RECORD_BYTES
 from tallystick_ledger.records import Capture, Meter, Reserve, Voucher
 from tallystick_ledger.signing.keys import SigningKey
 from tallystick_ledger.signing.vouchers import is_valid_voucher
-from tallystick_loadtests.cards import INPUT_PRICE, OUTPUT_PRICE, with_cards
 from tallystick_loadtests.channels import with_channels
-from tallystick_loadtests.metered import hold_messages, usage_messages, voucher_messages
+from tallystick_loadtests.metered_workloads import hold_messages, usage_messages, voucher_messages
 from tallystick_loadtests.profiles import PAYEES
+from tallystick_loadtests.rate_card_setup import INPUT_PRICE, OUTPUT_PRICE, with_cards
 
 PAYERS = 3
 

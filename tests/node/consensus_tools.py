@@ -25,7 +25,7 @@ from tallystick_node.consensus.actions import (
     Role,
     Send,
 )
-from tallystick_node.consensus.chain import ChainTip
+from tallystick_node.consensus.block_continuity import ChainTip
 from tallystick_node.consensus.elections import Timeouts
 from tallystick_node.consensus.shell import Consensus
 from tallystick_node.storage import HardState, LogEntry

@@ -24,7 +24,7 @@ from tests.node.history_tools import client_of, new_market, node_at
 from tallystick_cluster.layout import create_cluster
 from tallystick_node.app import Node, recover
 from tallystick_node.applying.apply import apply_entry
-from tallystick_node.applying.sealer import Cutter
+from tallystick_node.applying.segment_writer import Cutter
 from tallystick_node.config import NodeConfig
 from tallystick_node.limits import SEGMENT_ENTRIES
 from tallystick_node.peers.identity import DATABASE_DIRECTORY, NodeIdentity

@@ -7,8 +7,8 @@ from dataclasses import dataclass
 
 from tallystick_core import Kernel, build_block
 
-from tallystick_cluster.population import fresh_id, sealed
-from tallystick_cluster.traffic import PARTIES, Party, Traffic
+from tallystick_cluster.funded_principals import fresh_id, sealed
+from tallystick_cluster.random_transfers import PARTIES, Party, Traffic
 from tallystick_ledger.genesis import Genesis, GenesisNode
 from tallystick_ledger.ids import AccountId, Amount, PrincipalId, UnitId, object_id
 from tallystick_ledger.ids import operator_principal as operator_id_of

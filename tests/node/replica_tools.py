@@ -17,10 +17,10 @@ from tallystick_ledger.encoding.block import build
 from tallystick_ledger.encoding.envelope import seal
 from tallystick_ledger.genesis import Genesis, GenesisNode
 from tallystick_ledger.ids import PublicKey, SequenceNumber, TimestampNs, new_envelope_id
-from tallystick_ledger.records.system import Tick
+from tallystick_ledger.records.tick import Tick
 from tallystick_ledger.signing.keys import SigningKey
 from tallystick_node.config import NodeConfig, PeerAddress, RaftSettings
-from tallystick_node.consensus.chain import block_place
+from tallystick_node.consensus.block_continuity import block_place
 from tallystick_node.consensus.replica import ChainTip, CommittedEntry, Replica, Role
 from tallystick_node.environment import Environment
 from tallystick_node.metrics import NodeMetrics

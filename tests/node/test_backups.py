@@ -36,11 +36,11 @@ from tallystick_ledger.governance.restore import Restoration
 from tallystick_ledger.ids import NO_ID, PrincipalId, operator_principal
 from tallystick_ledger.proofs.checkpoints import origin_of
 from tallystick_ledger.proofs.merkle import Frontier
-from tallystick_ledger.proofs.notes import Note
+from tallystick_ledger.proofs.signed_notes import Note
 from tallystick_ledger.records import Scope
 from tallystick_node.admin.audit import AuditError, FileBlocks, audit
 from tallystick_node.app import Node
-from tallystick_node.applying.sealer import Cutter
+from tallystick_node.applying.segment_writer import Cutter
 from tallystick_node.backups.files import CONTENTS_FILE, Backup, BackupError, Part
 from tallystick_node.backups.restore import check_directory, make_node
 from tallystick_node.backups.writer import Writer

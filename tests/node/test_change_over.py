@@ -9,7 +9,7 @@ import pytest
 from tests.node.pipeline_world import World, make_world
 from tests.node.test_pipeline import Rig, codes, rig
 
-from tallystick_cluster.population import fresh_id, sealed
+from tallystick_cluster.funded_principals import fresh_id, sealed
 from tallystick_ledger import rules
 from tallystick_ledger.codes import Code
 from tallystick_ledger.records import Upgrade

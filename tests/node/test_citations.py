@@ -11,7 +11,7 @@ from tests.differential.engines import Outcome, SpecEngine
 from tests.node.store_tools import append, new_store, reopen
 
 from tallystick_node.applying.apply import apply_entry
-from tallystick_node.applying.citations import citations_of
+from tallystick_node.applying.cited_payments import citations_of
 from tallystick_node.errors import DamagedLogError
 from tallystick_node.storage import LogEntry, Store
 

@@ -11,7 +11,7 @@ import pytest
 from grpc import aio
 from tests.hostile.http2 import GOAWAY, HEADERS, RawConnection, grpc_message
 
-from tallystick_node.clients import port as client_port
+from tallystick_node.clients import grpc_server as client_port
 from tallystick_node.clients.access import RULES
 from tallystick_node.fair_queue import ConnectionTable
 from tallystick_node.limits import CLIENT_SERVER_OPTIONS, MAX_CONNECTION_STREAMS

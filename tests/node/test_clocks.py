@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from tallystick_node.consensus.actions import Alarm, AlarmKind, Role
-from tallystick_node.consensus.chain import ChainTip
+from tallystick_node.consensus.block_continuity import ChainTip
 from tallystick_node.consensus.leader_eligibility import LeaderEligibility
 from tallystick_node.consensus.stale_replica import StaleReplicaGuard, is_copy
 from tallystick_node.limits import CLOCK_LEAP_NS, MAX_UNDECIDED_NS, SLOW_SYNC_NS

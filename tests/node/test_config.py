@@ -12,7 +12,7 @@ from tests.client.fake_node import make_genesis
 
 from tallystick_ledger.config.settings import CLIENT_VARIABLES, NODE_VARIABLES, PREFIX
 from tallystick_node import launch, metrics
-from tallystick_node.clients.port import client_server
+from tallystick_node.clients.grpc_server import client_server
 from tallystick_node.config import NodeConfig
 from tallystick_node.errors import ConfigError, StartRefusedError
 from tallystick_node.fair_queue import ConnectionTable

@@ -7,7 +7,7 @@ import pytest
 from tests.node.consensus_tools import BAD, NODES, START_NS, Net, Shell, accept, after, block
 
 from tallystick_node.consensus.actions import AlarmKind, MayPropose, Role
-from tallystick_node.consensus.chain import Chain, ChainTip
+from tallystick_node.consensus.block_continuity import Chain, ChainTip
 from tallystick_node.errors import NotLeaderError
 
 

@@ -15,8 +15,8 @@ from tallystick_node.consensus import stale_replica
 from tallystick_node.consensus.stale_replica import (
     ORIGINAL_FILE,
     is_copy,
-    refresh_marker_forever,
     note_original,
+    refresh_marker_forever,
 )
 from tallystick_node.errors import NodeError
 from tallystick_node.storage import Store

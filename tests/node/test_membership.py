@@ -3,7 +3,7 @@
 import pytest
 from tests.node.consensus_tools import block
 
-from tallystick_node.consensus.chain import Chain, ChainTip, changes_members
+from tallystick_node.consensus.block_continuity import Chain, ChainTip, changes_members
 from tallystick_node.consensus.membership import RemovalNotice
 
 HEADER_BYTES = 64

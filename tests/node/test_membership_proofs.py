@@ -24,8 +24,8 @@ from tallystick_cluster.layout import ClusterLayout, create_cluster
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.members_file import MembersFile, file_name
 from tallystick_ledger.proofs import checkpoints
-from tallystick_ledger.proofs.notes import Note
 from tallystick_ledger.proofs.receipts import SignedReceipt
+from tallystick_ledger.proofs.signed_notes import Note
 from tallystick_ledger.records import (
     Authority,
     AuthorityOperation,

@@ -7,7 +7,7 @@ from itertools import count
 from tests.node.pipeline_world import World
 from tests.node.test_pipeline import Rig, codes, rig
 
-from tallystick_cluster.population import fresh_id, sealed
+from tallystick_cluster.funded_principals import fresh_id, sealed
 from tallystick_ledger.codes import Code
 from tallystick_ledger.encoding.block import Block
 from tallystick_ledger.records import Kind, Members, NodeKeys, NodeRole

@@ -11,9 +11,9 @@ from grpc import aio
 from tallystick_ledger.codes import Code
 from tallystick_ledger.encoding.envelope import seal
 from tallystick_ledger.ids import LedgerId, TimestampNs, new_envelope_id
-from tallystick_ledger.records.system import Tick
+from tallystick_ledger.records.tick import Tick
 from tallystick_ledger.signing.keys import SigningKey
-from tallystick_node.clients import port as client_port
+from tallystick_node.clients import grpc_server as client_port
 from tallystick_node.fair_queue import ConnectionTable
 from tallystick_node.limits import MAX_TURNED_AWAY, RETRY_AFTER_MS
 from tallystick_proto.transport import wire

@@ -41,7 +41,7 @@ from tallystick_node.peers.direct_connections import (
 from tallystick_node.peers.handshake import Handshakes
 from tallystick_node.peers.health_probes import HealthProbe
 from tallystick_node.peers.identity import NodeIdentity
-from tallystick_node.peers.port import PeerPort
+from tallystick_node.peers.peer_listener import PeerPort
 from tallystick_node.peers.wire import Hello, PeerRefusalError
 from tallystick_proto.transport import tls as secure_transport
 

@@ -19,8 +19,8 @@ from tests.node.pipeline_world import World, apply, encoded, make_world
 
 from tallystick import errors
 from tallystick.results import Receipt, outcome_of
-from tallystick_cluster.population import fresh_id, sealed
-from tallystick_cluster.traffic import Party, Traffic
+from tallystick_cluster.funded_principals import fresh_id, sealed
+from tallystick_cluster.random_transfers import Party, Traffic
 from tallystick_ledger.codes import Code
 from tallystick_ledger.encoding.envelope import Envelope, seal
 from tallystick_ledger.ids import Amount, SequenceNumber, TimestampNs, new_envelope_id
@@ -45,7 +45,7 @@ from tallystick_node.limits import (
 )
 from tallystick_node.metrics import WritePathMetrics
 from tallystick_node.writing import group_commit as company_module
-from tallystick_node.writing.log_budget import LogBudget
+from tallystick_node.writing.daily_write_quota import LogBudget
 from tallystick_node.writing.pipeline import Pipeline
 from tallystick_node.writing.responses import OUTCOME, Original
 from tallystick_node.writing.verify import Verifier

@@ -30,9 +30,9 @@ from tallystick_ledger.codes import Code
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.ids import AccountId, Amount, HoldId, SequenceNumber
 from tallystick_ledger.limits import MAX_PROVED_EFFECTS
-from tallystick_ledger.proofs import checkpoints, merkle, tiles
+from tallystick_ledger.proofs import checkpoints, merkle, merkle_tiles
 from tallystick_ledger.proofs.checkpoints import Checkpoint
-from tallystick_ledger.proofs.notes import Note
+from tallystick_ledger.proofs.signed_notes import Note
 from tallystick_ledger.records import Transfer
 from tallystick_ledger.results import Cause, Effect
 from tallystick_node.app import Node
@@ -41,7 +41,7 @@ from tallystick_node.limits import CHECKPOINTS_REMEMBERED
 from tallystick_node.peers.identity import DATABASE_DIRECTORY
 from tallystick_node.reading import proofs
 from tallystick_node.storage import Store
-from tallystick_node.storage.tree import Leaves
+from tallystick_node.storage.merkle_tree import Leaves
 from tallystick_proto.transport import wire
 from tallystick_proto.v1 import ledger_pb2 as pb
 
@@ -89,8 +89,8 @@ async def world(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[World
 async def test_the_tree_on_disk_is_the_kernel_s(world: World) -> None:
     status = world.node.kernel.status()
     store = world.node.store
-    assert store.tree_leaf_count() == status.tree_size > tiles.LEVEL_WIDTH
-    assert tiles.root(store.tree_hashes, status.tree_size) == status.tree_root
+    assert store.tree_leaf_count() == status.tree_size > merkle_tiles.LEVEL_WIDTH
+    assert merkle_tiles.root(store.tree_hashes, status.tree_size) == status.tree_root
 
 
 async def test_every_record_of_a_history_is_proved(world: World) -> None:
@@ -323,7 +323,7 @@ def leaves_of(hashes: list[bytes], first: int, end: int) -> Leaves:
     """Computes from the definition what a block of these leaves adds to the tree."""
     subtrees = b""
     for level in (1, 2):
-        width = tiles.LEVEL_WIDTH**level
+        width = merkle_tiles.LEVEL_WIDTH**level
         for index in range(first // width, end // width):
             root = merkle.root_of_hashes(hashes[index * width : (index + 1) * width])
             subtrees += bytes([level]) + index.to_bytes(8, "big") + root
@@ -357,7 +357,7 @@ async def test_rows_of_any_blocks_are_one_tree(tmp_path: Path) -> None:
     written(store, sizes[back:], hashes, sum(sizes[:back]))
     assert store.tree_leaf_count() == count
     for size in [*chance.sample(range(1, count), 30), count]:
-        assert tiles.root(store.tree_hashes, size) == merkle.root_of_hashes(hashes[:size])
+        assert merkle_tiles.root(store.tree_hashes, size) == merkle.root_of_hashes(hashes[:size])
     for index in range(len(sizes)):
         end = sum(sizes[: index + 1])
         assert store.tree_time_ns(end) == end - sizes[index] + 1

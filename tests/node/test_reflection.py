@@ -15,7 +15,7 @@ from grpc_reflection.v1alpha.reflection_pb2 import (
 
 from tallystick_node.clients import reflection
 from tallystick_node.clients.access import RULES
-from tallystick_node.clients.port import client_server
+from tallystick_node.clients.grpc_server import client_server
 from tallystick_node.fair_queue import ConnectionTable
 
 PATH = "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo"

@@ -19,12 +19,12 @@ from tests.node.store_tools import (
 )
 
 from tallystick_node.admin.repair import NoAnswerError, repair, repair_entries
-from tallystick_node.applying.sealer import Cutter
+from tallystick_node.applying.segment_writer import Cutter
 from tallystick_node.errors import DamagedLogError, StartRefusedError
 from tallystick_node.peers.grpc_streams import channel_to
 from tallystick_node.peers.wire import ENTRY, REFUSAL_KEY, SERVICE, Hello
 from tallystick_node.storage import Store
-from tallystick_node.storage.rows import index_key
+from tallystick_node.storage.row_encoding import index_key
 
 LAST = 12
 

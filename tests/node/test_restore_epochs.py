@@ -12,7 +12,7 @@ from tallystick_ledger.governance import restore
 from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.governance.restore import Restoration
 from tallystick_ledger.proofs.checkpoints import origin_of
-from tallystick_ledger.proofs.notes import Note
+from tallystick_ledger.proofs.signed_notes import Note
 from tallystick_ledger.signing.keys import SigningKey
 from tallystick_node.errors import ReplacedError
 from tallystick_node.peers.health_probes import HealthProbe

@@ -22,7 +22,7 @@ from tallystick_admin.commands.backup import backup as add
 from tallystick_admin.commands.restore import restore
 from tallystick_cluster.layout import OPERATOR_KEY_FILE, ClusterLayout, create_cluster
 from tallystick_ledger.governance.node_recovery import VALID_NS
-from tallystick_ledger.proofs.notes import KeyType, Note, NoteKey
+from tallystick_ledger.proofs.signed_notes import KeyType, Note, NoteKey
 from tallystick_ledger.signing.keys import SigningKey
 from tallystick_node.admin.audit import Audited, audit
 from tallystick_node.backups import final_backup

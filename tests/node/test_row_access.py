@@ -18,7 +18,7 @@ from tallystick_core import Kernel
 from tests.node.access_tools import Refused, World, world_in
 from tests.spec_rows import LISTS, SpecRows
 
-from tallystick_ledger.citations import Postings
+from tallystick_ledger.cited_payments import Postings
 from tallystick_ledger.ids import PrincipalId, PublicKey
 from tallystick_ledger.records import Scope
 from tallystick_ledger.state_rows import (
@@ -30,7 +30,7 @@ from tallystick_ledger.state_rows import (
     UnitRow,
     split_rows,
 )
-from tallystick_ledger.state_rows.readers import READERS
+from tallystick_ledger.state_rows.read_permissions import READERS
 from tallystick_node.clients.access import Reader, Sight
 from tallystick_node.clients.audited_calls import AuditedCalls
 from tallystick_node.clients.rows_service import RowService

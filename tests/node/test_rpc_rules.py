@@ -10,7 +10,7 @@ from grpc_reflection.v1alpha import reflection_pb2
 
 from tallystick_node.app import Node
 from tallystick_node.clients.access import RULES
-from tallystick_node.clients.port import client_server
+from tallystick_node.clients.grpc_server import client_server
 from tallystick_node.clients.read_service import ReadService
 from tallystick_node.fair_queue import ConnectionTable
 from tallystick_proto.v1 import ledger_pb2, peer_pb2

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 from tests.node.store_tools import append, break_payload, entry, new_store
 
-from tallystick_node.applying import sealer
-from tallystick_node.applying.sealer import Cutter, Sealer
+from tallystick_node.applying import segment_writer
+from tallystick_node.applying.segment_writer import Cutter, Sealer
 from tallystick_node.environment import THIS_MACHINE
 from tallystick_node.limits import BUSY_SEALING_SHARE, SEALING_SHARE
 from tallystick_node.storage import Store
@@ -78,7 +78,7 @@ async def test_damage_ends_the_sealing_and_not_the_node(store: Store) -> None:
 
 
 async def test_it_waits_for_room(store: Store, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(sealer, "DISK_CHECK_S", 0.05)
+    monkeypatch.setattr(segment_writer, "DISK_CHECK_S", 0.05)
     monkeypatch.setattr(store.room, "has_room", lambda _: False)
     running = Sealer(store, 40, THIS_MACHINE, segment_entries=5)
     await asyncio.sleep(0.2)

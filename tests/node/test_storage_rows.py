@@ -5,8 +5,8 @@ import struct
 
 import pytest
 
-from tallystick_node.storage import rows
-from tallystick_node.storage.rows import DigestKind, EntryMeta, LogEntry
+from tallystick_node.storage import row_encoding
+from tallystick_node.storage.row_encoding import DigestKind, EntryMeta, LogEntry
 
 PAYLOAD = bytes(range(251)) * 200
 
@@ -22,11 +22,13 @@ def test_rows_of_the_first_release_are_read() -> None:
 @pytest.mark.parametrize("lanes", [False, True])
 @pytest.mark.parametrize("size", [0, 1, 2_048, 32_768, 32_769, len(PAYLOAD)])
 def test_a_row_finds_each_change(monkeypatch: pytest.MonkeyPatch, size: int, lanes: bool) -> None:
-    monkeypatch.setattr(rows, "_HAS_LANES", lanes)
+    monkeypatch.setattr(row_encoding, "_HAS_LANES", lanes)
     payload = PAYLOAD[:size]
     meta = EntryMeta.of(LogEntry(1, 3, payload))
     assert meta.kind is (DigestKind.TREE if lanes and size >= 32_768 else DigestKind.SHA_256)
-    monkeypatch.setattr(rows, "_HAS_LANES", not lanes)  # the directory moved to another machine
+    monkeypatch.setattr(
+        row_encoding, "_HAS_LANES", not lanes
+    )  # the directory moved to another machine
     read = EntryMeta.decode(meta.encode())
     assert read == meta
     assert read.matches(payload)

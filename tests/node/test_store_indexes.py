@@ -10,7 +10,7 @@ from tests.node.store_tools import OWNER, append, entry, flip, leave_uncompresse
 from tallystick_node.storage import Store, indexes
 from tallystick_node.storage.history import Catalogue, Run
 from tallystick_node.storage.indexes import REBUILD_FILE
-from tallystick_node.storage.tree import Leaves
+from tallystick_node.storage.merkle_tree import Leaves
 
 ALICE = b"A" * 16
 ID = (1000 << 80 | 5).to_bytes(16, "little")

@@ -21,7 +21,7 @@ from tests.node.store_tools import cut as shorten
 
 from tallystick_node.errors import DamagedLogError
 from tallystick_node.storage import HardState, LogEntry, Store
-from tallystick_node.storage.rows import index_key
+from tallystick_node.storage.row_encoding import index_key
 from tallystick_node.storage.segments import Segment
 
 LAST = 30

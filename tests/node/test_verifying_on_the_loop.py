@@ -8,12 +8,12 @@ import pytest
 from tests.node.test_pipeline import Rig, codes, rig
 from tests.node.test_worker_fast_path import noting
 
-from tallystick_cluster.population import fresh_id, sealed
+from tallystick_cluster.funded_principals import fresh_id, sealed
 from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import TimestampNs
 from tallystick_ledger.records import Key, KeyOperation, Scope
 from tallystick_ledger.signing.keys import SigningKey
-from tallystick_node.limits import SMALL_VERIFY_BYTES, FAST_PATH_VERIFY_BYTES
+from tallystick_node.limits import FAST_PATH_VERIFY_BYTES, SMALL_VERIFY_BYTES
 
 __all__ = ["rig"]
 

@@ -33,7 +33,7 @@ from tests.released.programs import ROOT, TODAY, Program, build
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.manage import node_states, start_node, stop_nodes, wait_ready
 from tallystick_demo.acknowledgements import AcknowledgementLog
-from tallystick_demo.stores import compare, read_holdings
+from tallystick_demo.node_store_checks import compare, read_holdings
 from tallystick_ledger import rules
 
 # Payments per program after each step.

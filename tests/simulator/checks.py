@@ -15,7 +15,7 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Final, NoReturn
 
 from tallystick_node.consensus.actions import AlarmKind
-from tallystick_node.storage.rows import EntryMeta, StateRow, index_key
+from tallystick_node.storage.row_encoding import EntryMeta, StateRow, index_key
 from tallystick_node.storage.sealed_log import SEALED_KEY, SealedRow
 
 if TYPE_CHECKING:

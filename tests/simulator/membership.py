@@ -12,7 +12,7 @@ from typing import Final
 
 from tallystick_ledger.governance.membership import Member, Membership
 from tallystick_ledger.records import Members, NodeKeys, NodeRole
-from tallystick_node.consensus.chain import changes_members
+from tallystick_node.consensus.block_continuity import changes_members
 
 _RECORD: Final = slice(320, 448)
 _NONCE: Final = bytes([1] * 16)

@@ -25,7 +25,7 @@ from tallystick_node.peers.identity import DATABASE_DIRECTORY, NodeIdentity
 from tallystick_node.storage import Store
 from tallystick_node.storage.database import Database
 from tallystick_node.storage.log import STATE_KEY
-from tallystick_node.storage.rows import StateRow, index_key
+from tallystick_node.storage.row_encoding import StateRow, index_key
 from tallystick_node.storage.sync_mark import MARK_FILE
 from tallystick_node.storage.sync_mark import _encode as encode_mark
 

@@ -12,7 +12,7 @@ DETERMINISTIC: Final = (
     "ledger/tallystick_ledger/*",
     "node/tallystick_node/consensus/shell.py",
     "node/tallystick_node/consensus/inbox.py",
-    "node/tallystick_node/consensus/chain.py",
+    "node/tallystick_node/consensus/block_continuity.py",
     "node/tallystick_node/consensus/actions.py",
 )
 
@@ -35,7 +35,7 @@ ALLOWED_IMPORTS: Final[dict[tuple[str, str], str]] = {
     ("ledger/tallystick_ledger/native.py", "tallystick_core"): (
         "hashes the same trees faster where it is installed; Python does where it is not"
     ),
-    ("client/tallystick/base/card_reader.py", "tallystick.resources"): (
+    ("client/tallystick/base/rate_card_reader.py", "tallystick.resources"): (
         "reads the names in a rate card through `client.names`"
     ),
 }

@@ -61,7 +61,8 @@ _MAY_USE_ANY_PHRASE: Final = (
     "tests/vectors/*",
 )
 _PHRASE: Final = re.compile(
-    rf"(?:(?<![\w`*./-])|(?=\}}))(?:{'|'.join(f'({each})' for each in NONSTANDARD_PHRASES)})(?![\w`])",
+    r"(?:(?<![\w`*./-])|(?=\}))"
+    rf"(?:{'|'.join(f'({each})' for each in NONSTANDARD_PHRASES)})(?![\w`])",
     re.IGNORECASE | re.MULTILINE,
 )
 _MARKDOWN_CODE: Final = re.compile(r"^```.*?^```|`[^`\n]*`", re.MULTILINE | re.DOTALL)

@@ -8,7 +8,7 @@ from tests.vectors import fixed
 from tests.vectors.fixed import RECORD, TRANSFER, Json, OddSigner, Sealing, case, patched, put
 
 from tallystick_ledger.codes import Code
-from tallystick_ledger.encoding import cont
+from tallystick_ledger.encoding import continuation_records
 from tallystick_ledger.encoding.envelope import SIGNATURE_DOMAIN
 from tallystick_ledger.ids import (
     EnvelopeId,
@@ -335,12 +335,14 @@ def _repeated(name: str, code: Code, why: str, promised: int, times: int) -> Jso
 def _with_conts(head: bytes, count: int) -> bytes:
     """Appends `count` CONTs to a head."""
     nonces = b"".join(fixed.nonce(f"cont {index}") for index in range(count))
-    one = [cont.encode(b"x" * 104, nonces[16 * index :][:16]) for index in range(count)]
+    one = [
+        continuation_records.encode(b"x" * 104, nonces[16 * index :][:16]) for index in range(count)
+    ]
     return _rehashed(patched(head, 4, count.to_bytes(2, "little")), b"".join(one))
 
 
 def _rehashed(head: bytes, conts: bytes) -> bytes:
-    return patched(head, 80, cont.cont_hash(conts)) + conts
+    return patched(head, 80, continuation_records.cont_hash(conts)) + conts
 
 
 def _principal_with_cont() -> bytes:

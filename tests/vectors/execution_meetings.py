@@ -12,7 +12,7 @@ from tests.vectors.execution_exchange import Counter
 from tests.vectors.fixed import key
 
 from tallystick_ledger.signing.keys import SigningKey
-from tallystick_ledger.zones import zone_id
+from tallystick_ledger.time_zones import zone_id
 
 if TYPE_CHECKING:
     from tests.vectors.execution_story import Cast, Story

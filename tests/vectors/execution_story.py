@@ -24,7 +24,7 @@ from tests.vectors import (
 )
 from tests.vectors.fixed import Json, digest, key
 
-from tallystick_ledger.citations import Postings
+from tallystick_ledger.cited_payments import Postings
 from tallystick_ledger.codes import Code
 from tallystick_ledger.encoding import block
 from tallystick_ledger.encoding.envelope import seal

@@ -2,7 +2,7 @@
 
 All blocking clients in a process share one loop, so concurrent threads share a client's connections
 and their envelopes are batched. The loop runs in a daemon thread. A forked child starts its own
-(forks.py), and under gevent it is a native thread (gevent_threads.py).
+(fork_safety.py), and under gevent it is a native thread (gevent_threads.py).
 
 A blocking class lists the methods of its async counterpart, so type checkers, editors and `help()`
 show the same signatures and docstrings:

@@ -12,7 +12,7 @@ from tallystick.environment import MACHINE, Environment
 from tallystick.errors import ConfigurationError
 from tallystick.keys.keyfile import Signer
 from tallystick.keys.signers import Signers
-from tallystick.texts.named_ids import NamedIds
+from tallystick.texts.id_resolution import NamedIds
 from tallystick.transport.nodes import NodePool
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.genesis import Genesis

@@ -18,17 +18,17 @@ from tallystick.errors import ConfigurationError, InvalidArgument, TooLate
 from tallystick.keys.keyfile import Signer
 from tallystick.keys.signers import Signers
 from tallystick.reading.card_cache import CardCache
-from tallystick.reading.confirmation import Confirmer
 from tallystick.reading.membership import MembershipTracker
-from tallystick.reading.reads import Reader
+from tallystick.reading.read_requests import Reader
+from tallystick.reading.second_node_confirmation import Confirmer
 from tallystick.reading.spending_limits import SpendingLimits
 from tallystick.results import Created, Receipt
-from tallystick.texts.named_ids import NamedIds, Party
-from tallystick.transport import forks, gevent_threads
+from tallystick.texts.id_resolution import NamedIds, Party
+from tallystick.transport import fork_safety, gevent_threads
 from tallystick.transport.background_tasks import BackgroundTasks
+from tallystick.transport.bulk_submit_stream import SubmitStream
 from tallystick.transport.nodes import Answer, NodePool, ReadMethod
 from tallystick.transport.retry import TimeLeft
-from tallystick.transport.stream import SubmitStream
 from tallystick.transport.submitter import Submitter
 from tallystick_ledger.encoding.envelope import HEADER
 from tallystick_ledger.genesis import Genesis
@@ -127,10 +127,10 @@ class Connection:
             ConfigurationError: The previous loop is still running, or gRPC cannot run in this
                 process.
         """
-        loop = forks.running_loop()
+        loop = fork_safety.running_loop()
         if loop is None or loop is self._loop:
             return
-        forks.require_grpc()
+        fork_safety.require_grpc()
         gevent_threads.start_grpc()
         if self._loop is not None:
             if self._loop.is_running() and self._process_id == os.getpid():

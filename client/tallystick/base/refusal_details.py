@@ -9,7 +9,7 @@ from typing import Final
 from tallystick.building.draft import Draft
 from tallystick.errors import FundsHeld, InsufficientFunds, RecordRefused
 from tallystick.reading.card_cache import CardCache
-from tallystick.texts.named_ids import NamedIds
+from tallystick.texts.id_resolution import NamedIds
 from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import AccountId
 from tallystick_ledger.records import Capture, Raw, Record, Release, Reserve

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, Final
 import typer
 from typer.core import TyperCommand, TyperGroup
 
-from tallystick.cli.support.command_entry import TITLES, Entry, Panels
+from tallystick.cli.support.command_registration import TITLES, Entry, Panels
 from tallystick.cli.support.help_types import use_plain_types
 
 if TYPE_CHECKING:

@@ -20,7 +20,7 @@ from tallystick.errors import ConfigurationError, InvalidArgument
 from tallystick.texts.address_book import AddressBook, require_name
 from tallystick.texts.members_files import keep, read_kept
 from tallystick.texts.text_files import locked, read_text, write_text
-from tallystick_ledger.config.documents import did_you_mean
+from tallystick_ledger.config.toml_json_parsing import did_you_mean
 from tallystick_ledger.governance.members_file import History, MembersFile, file_name
 from tallystick_ledger.ids import LedgerId
 

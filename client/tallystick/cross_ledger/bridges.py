@@ -25,9 +25,9 @@ from tallystick.building.references import reference_number, resolve_idempotency
 from tallystick.cross_ledger.address_book import PROBABLY_FORGED, RemoteAddressBook, share_id_prefix
 from tallystick.cross_ledger.history_search import first_confirmed
 from tallystick.cross_ledger.introductions import Introduction, make_introduction
-from tallystick.cross_ledger.offers import MAX_DELIVERED
-from tallystick.cross_ledger.outcomes import Outcomes
+from tallystick.cross_ledger.payment_outcomes import Outcomes
 from tallystick.cross_ledger.payments import BegunPayment, BridgedPayment, Route
+from tallystick.cross_ledger.route_offers import MAX_DELIVERED
 from tallystick.cross_ledger.routing import RouteRequest, order
 from tallystick.errors import InvalidArgument, NoRoute, ReferenceTaken, ReferenceUsed
 from tallystick.keys.keyfile import Signer

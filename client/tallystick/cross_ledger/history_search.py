@@ -13,7 +13,7 @@ from tallystick.base.connection import Connection
 from tallystick.errors import ConnectionFailed, ProtocolError
 from tallystick.keys.keyfile import Signer
 from tallystick.reading.history import HistoryFilter, HistoryRecord, decode_page
-from tallystick.resources.confirmed import agreed
+from tallystick.resources.confirmed_reads import agreed
 from tallystick.transport.nodes import LIST_RECORDS
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.ids import AccountId

@@ -23,7 +23,7 @@ from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.members_file import History, MembersFile
 from tallystick_ledger.ids import AccountId, LedgerId, PublicKey, UnitId, require_uint
 from tallystick_ledger.limits import ID_BYTES, KEY_BYTES, MAX_UNIT_EXPONENT
-from tallystick_ledger.proofs.notes import to_base64
+from tallystick_ledger.proofs.signed_notes import to_base64
 from tallystick_ledger.records.unit import encode_symbol
 from tallystick_ledger.signing.keys import SigningKey, is_acceptable_key
 

@@ -5,7 +5,7 @@ Prices and fees are in the payer's minor units, and amounts are in the payee's.
 
 from dataclasses import dataclass, field
 
-from tallystick.cross_ledger.offers import RouteOffer
+from tallystick.cross_ledger.route_offers import RouteOffer
 from tallystick.errors import ReferenceTaken
 from tallystick_ledger.ids import AccountId, HoldId, SequenceNumber, TimestampNs
 from tallystick_ledger.proofs.receipts import SignedReceipt

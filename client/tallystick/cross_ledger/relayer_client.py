@@ -15,7 +15,7 @@ from tallystick.cross_ledger import http_client
 from tallystick.cross_ledger.address_book import RemoteAddressBook
 from tallystick.cross_ledger.http_client import BadResponseError
 from tallystick.cross_ledger.introductions import Introduction
-from tallystick.cross_ledger.offers import RouteOffer, read_offers
+from tallystick.cross_ledger.route_offers import RouteOffer, read_offers
 from tallystick.errors import InvalidArgument
 from tallystick.texts.escaping import for_terminal
 from tallystick.transport.retry import Backoff

@@ -4,8 +4,8 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from tallystick.cross_ledger.introductions import Introduction
-from tallystick.cross_ledger.offers import RouteOffer
 from tallystick.cross_ledger.payments import Route
+from tallystick.cross_ledger.route_offers import RouteOffer
 from tallystick.texts.amounts import format_amount
 from tallystick_ledger.limits import MAX_AMOUNT
 

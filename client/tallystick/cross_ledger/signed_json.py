@@ -9,7 +9,7 @@ import json
 from collections.abc import Collection, Mapping
 from typing import Any, Final
 
-from tallystick_ledger.config.documents import parse_json
+from tallystick_ledger.config.toml_json_parsing import parse_json
 from tallystick_ledger.errors import FieldError
 from tallystick_ledger.limits import SIGNATURE_BYTES
 from tallystick_ledger.signing.keys import SigningKey, is_valid_signature

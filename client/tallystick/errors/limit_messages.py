@@ -3,7 +3,7 @@
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Final
 
-from tallystick_ledger.zones import SECOND_NS
+from tallystick_ledger.time_zones import SECOND_NS
 
 if TYPE_CHECKING:
     from tallystick_ledger.results import LimitDetail

@@ -4,7 +4,7 @@ from tallystick.errors.limit_messages import limit_exceeded_message
 from tallystick.errors.refusals import Receipt, RecordRefused
 from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import AccountId, TimestampNs
-from tallystick_ledger.zones import SECOND_NS
+from tallystick_ledger.time_zones import SECOND_NS
 
 
 class NotFound(RecordRefused):

@@ -15,9 +15,9 @@ from dataclasses import dataclass
 from types import TracebackType
 from typing import Any, Final, Protocol, TypeAlias
 
-from tallystick.base.card_reader import CardReader
 from tallystick.base.connection import Connection
 from tallystick.base.hold_renewal import HoldRenewer
+from tallystick.base.rate_card_reader import CardReader
 from tallystick.base.refusal_details import in_unit
 from tallystick.building.draft import require_amount
 from tallystick.errors import (
@@ -33,7 +33,7 @@ from tallystick.errors import (
 from tallystick.holding.pricing import HoldPricing
 from tallystick.holding.sizing import Sizing, WorstCase
 from tallystick.keys.keyfile import Signer
-from tallystick.prices.lines import STANDARD
+from tallystick.prices.price_lines import STANDARD
 from tallystick.prices.usage import Usage, parse_usage
 from tallystick.results import Receipt
 from tallystick.transport.background_tasks import BackgroundTasks, report

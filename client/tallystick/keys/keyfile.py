@@ -30,8 +30,8 @@ from tallystick.environment import MACHINE
 from tallystick.errors import ConfigurationError
 from tallystick.texts.text_files import write_text
 from tallystick_ledger import limits
-from tallystick_ledger.config.documents import did_you_mean, parse_toml, toml_error
 from tallystick_ledger.config.text_files import decode_text
+from tallystick_ledger.config.toml_json_parsing import did_you_mean, parse_toml, toml_error
 from tallystick_ledger.errors import SavedTextError
 from tallystick_ledger.ids import PrincipalId, PublicKey
 from tallystick_ledger.signing.keys import SigningKey

@@ -23,8 +23,8 @@ error (see `errors`) and never results in a price of zero.
 """
 
 from tallystick.prices.adapters import Dialect, Reading, detect, join_events, read_usage
-from tallystick.prices.card import Card, Served
 from tallystick.prices.catalog import Found, Offer, PriceCatalog
+from tallystick.prices.catalog_loader import Bundled, bundled_book, import_book, open_book
 from tallystick.prices.errors import (
     BookUnreadable,
     LineRefused,
@@ -33,15 +33,15 @@ from tallystick.prices.errors import (
     Unpriced,
     UsageRefused,
 )
-from tallystick.prices.importing import ImportPolicy
-from tallystick.prices.lines import ANY, STANDARD, LineFlag, PriceLine
-from tallystick.prices.load import Bundled, bundled_book, import_book, open_book
+from tallystick.prices.import_helpers import ImportPolicy
+from tallystick.prices.import_report import Action, ImportReport, Item, Reason
 from tallystick.prices.meters import METERS, Group, Meter
+from tallystick.prices.price_lines import ANY, STANDARD, LineFlag, PriceLine
+from tallystick.prices.price_table_import import Seller
 from tallystick.prices.pricing import Charge, Part
-from tallystick.prices.report import Action, ImportReport, Item, Reason
-from tallystick.prices.table import Seller
+from tallystick.prices.rate_card import Card, Served
+from tallystick.prices.time_windows import ALWAYS, Window
 from tallystick.prices.usage import Usage, parse_usage
-from tallystick.prices.windows import ALWAYS, Window
 
 Book = PriceCatalog  # the class's name before 0.3
 

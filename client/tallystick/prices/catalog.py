@@ -1,21 +1,21 @@
 """The price catalog: rate cards of many providers, with model name lookup.
 
 A catalog is the result of importing one file. The latest card in effect at a given time applies.
-Model names must match exactly, unless the catalog has rules (see `matching`), in which case the
-first matching rule wins. A provider can fall back to another provider's cards, one level deep:
-Azure sells OpenAI's models at prices that only OpenAI's list states.
+Model names must match exactly, unless the catalog has rules (see `model_name_matching`), in which
+case the first matching rule wins. A provider can fall back to another provider's cards, one level
+deep: Azure sells OpenAI's models at prices that only OpenAI's list states.
 """
 
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 
-from tallystick.prices.card import Card, Served
 from tallystick.prices.errors import UnknownModel, Unpriced
-from tallystick.prices.lines import STANDARD, PriceLine
-from tallystick.prices.matching import ModelRules
+from tallystick.prices.import_report import ImportReport, Item, Reason
 from tallystick.prices.meters import Meter
+from tallystick.prices.model_name_matching import ModelRules
+from tallystick.prices.price_lines import STANDARD, PriceLine
 from tallystick.prices.pricing import Charge
-from tallystick.prices.report import ImportReport, Item, Reason
+from tallystick.prices.rate_card import Card, Served
 from tallystick.prices.usage import Usage
 from tallystick.texts.amounts import format_amount
 

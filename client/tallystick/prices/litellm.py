@@ -9,7 +9,7 @@ Special cases:
 
 - `sample_spec` and `fallback_generalizations` are not models and are skipped.
 - A missing price stays missing, and a zero is rejected unless the policy allows it (see
-  `importing`). No other band, window or meter substitutes for a rejected price.
+  `import_helpers`). No other band, window or meter substitutes for a rejected price.
 - `above_Nk` fields and `tiered_pricing` ranges become bands. A band applies to the whole request
   above its threshold, which is the range's lower bound. Ranges must be contiguous from 0.
 - `off_peak_pricing` overrides some prices during its windows, and the regular prices cover the rest
@@ -34,15 +34,15 @@ from typing import Final
 
 from tallystick.prices.catalog import PriceCatalog, cards_of
 from tallystick.prices.errors import BookUnreadable
-from tallystick.prices.importing import TOKENS, Draft, ImportPolicy, Reader
+from tallystick.prices.import_helpers import TOKENS, Draft, ImportPolicy, Reader
+from tallystick.prices.import_report import Action, ImportReport, Reason
+from tallystick.prices.json_numbers import Exact, Json, parse_json, parse_number
 from tallystick.prices.limits import MAX_U64, MINUTES_PER_DAY, MINUTES_PER_WEEK
-from tallystick.prices.lines import ANY, STANDARD, PriceLine, is_name
 from tallystick.prices.litellm_fields import PER_PIECE, Field, classify, is_price, is_token_price
-from tallystick.prices.literals import Exact, Json, parse_json, parse_number
 from tallystick.prices.meters import Meter
 from tallystick.prices.overrides import apply_changes
-from tallystick.prices.report import Action, ImportReport, Reason
-from tallystick.prices.windows import WHOLE_WEEK, WeekSet
+from tallystick.prices.price_lines import ANY, STANDARD, PriceLine, is_name
+from tallystick.prices.time_windows import WHOLE_WEEK, WeekSet
 
 NAME: Final = "litellm"
 _NOT_MODELS: Final = frozenset({"sample_spec", "fallback_generalizations"})

@@ -16,9 +16,9 @@ import re
 from dataclasses import dataclass
 from typing import Final
 
-from tallystick.prices.lines import STANDARD
+from tallystick.prices.import_report import Reason
 from tallystick.prices.meters import Meter
-from tallystick.prices.report import Reason
+from tallystick.prices.price_lines import STANDARD
 
 USD: Final = "USD"
 DBU: Final = "DBU"  # Databricks units, which go on a separate card

@@ -17,11 +17,11 @@ from datetime import UTC, datetime
 from fractions import Fraction
 from typing import Final
 
+from tallystick.prices.import_report import Action, ImportReport, Reason
 from tallystick.prices.limits import NANO
-from tallystick.prices.lines import STANDARD, PriceLine
 from tallystick.prices.meters import Group, Meter
+from tallystick.prices.price_lines import STANDARD, PriceLine
 from tallystick.prices.pricing import round_half_up
-from tallystick.prices.report import Action, ImportReport, Reason
 
 Lines = dict[tuple[str, str, int], list[PriceLine]]
 

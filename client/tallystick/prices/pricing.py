@@ -11,10 +11,10 @@ from dataclasses import dataclass
 from fractions import Fraction
 
 from tallystick.errors import InvalidArgument
+from tallystick.prices.json_numbers import power_of_ten
 from tallystick.prices.limits import MAX_UNIT_EXPONENT, PRICE_UNITS
-from tallystick.prices.lines import PriceLine
-from tallystick.prices.literals import power_of_ten
 from tallystick.prices.meters import Group, Meter
+from tallystick.prices.price_lines import PriceLine
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,10 +10,10 @@ from dataclasses import dataclass, replace
 from enum import Enum, auto
 from typing import Final
 
-from tallystick.prices.importing import TOKENS
+from tallystick.prices.import_helpers import TOKENS
 from tallystick.prices.meters import BY_LABEL, Meter
 from tallystick.prices.table_units import Units, label_units, without_filler
-from tallystick_ledger.config.documents import did_you_mean
+from tallystick_ledger.config.toml_json_parsing import did_you_mean
 
 
 class Role(Enum):

@@ -2,8 +2,8 @@
 
 The scale is the number of tokens that a price is for. Text either *declares* a scale or currency,
 as in the title "Prices in EUR per 1K tokens", or only *mentions* one, as in "1K tokens are about
-750 words". Declarations are applied. A mention is never applied, but `table` refuses a list that
-would otherwise be read with a default that the mention contradicts.
+750 words". Declarations are applied. A mention is never applied, but `price_table_import` refuses a
+list that would otherwise be read with a default that the mention contradicts.
 """
 
 import re

@@ -12,7 +12,7 @@ from tallystick.errors import InvalidArgument
 from tallystick.prices.errors import UsageReason, UsageRefused
 from tallystick.prices.limits import MAX_U64
 from tallystick.prices.meters import BY_LABEL, Group, Meter
-from tallystick_ledger.config.documents import did_you_mean
+from tallystick_ledger.config.toml_json_parsing import did_you_mean
 
 _COUNT: Final = re.compile(r"[0-9]{1,20}")
 

@@ -10,7 +10,7 @@ from dataclasses import replace
 from typing import Final
 
 from tallystick import limits
-from tallystick.reading.market import ListedCard
+from tallystick.reading.price_comparison import ListedCard
 from tallystick_ledger.ids import CardId, NameId, PrincipalId, UnitId
 from tallystick_ledger.state_rows import CardRow
 

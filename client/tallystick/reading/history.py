@@ -13,7 +13,7 @@ from typing import Final
 
 from tallystick.errors import InvalidArgument, ProtocolError
 from tallystick_ledger.codes import Code
-from tallystick_ledger.encoding import cont
+from tallystick_ledger.encoding import continuation_records
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.ids import (
     AccountId,
@@ -261,6 +261,6 @@ def _conts_of(head: bytes, conts: bytes, start: int) -> bytes:
     if count == 0:
         return b""
     own = conts[start : start + count * RECORD_BYTES]
-    if len(own) != count * RECORD_BYTES or cont.cont_hash(own) != head[_CONT_HASH]:
+    if len(own) != count * RECORD_BYTES or continuation_records.cont_hash(own) != head[_CONT_HASH]:
         raise ValueError("CONTs are missing or do not match their record")
     return own

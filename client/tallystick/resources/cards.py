@@ -13,21 +13,21 @@ from functools import partial
 from typing import Final
 
 from tallystick import limits
-from tallystick.base.card_reader import CardReader
 from tallystick.base.connection import Connection
+from tallystick.base.rate_card_reader import CardReader
 from tallystick.building.draft import Draft, build
 from tallystick.errors import InvalidArgument
 from tallystick.keys.keyfile import Signer
 from tallystick.prices.errors import Unpriced, UnpricedReason
-from tallystick.prices.lines import STANDARD
+from tallystick.prices.price_lines import STANDARD
 from tallystick.prices.usage import Usage, parse_usage
-from tallystick.reading.market import WITHDRAWN, ListedCard, Listing, offers_of
-from tallystick.reading.reads import all_rows
+from tallystick.reading.price_comparison import WITHDRAWN, ListedCard, Listing, offers_of
+from tallystick.reading.read_requests import all_rows
 from tallystick.resources.base import Resource
 from tallystick.resources.names import Names
 from tallystick.results import Created
-from tallystick.texts.named_ids import Party
-from tallystick.texts.names import each_text
+from tallystick.texts.id_resolution import Party
+from tallystick.texts.name_validation import each_text
 from tallystick.transport.nodes import LIST_CARDS
 from tallystick_ledger.ids import CardId, NameId, PrincipalId, TimestampNs, UnitId
 from tallystick_ledger.limits import HASH_BYTES, MAX_CARD_LINES, MAX_RECORDS

@@ -12,7 +12,7 @@ never are.
 
 from tallystick.building.draft import build, require_amount
 from tallystick.keys.keyfile import Signer
-from tallystick.resources.listing import Listing
+from tallystick.resources.list_base import Listing
 from tallystick.results import Receipt
 from tallystick.transport.nodes import GET_CLAIMS
 from tallystick_ledger.ids import AccountId, ClaimId, HoldId

@@ -8,7 +8,7 @@ A dispute identifies the payment by its sequence number, as `client.payments.ref
 
 from tallystick.building.draft import build, require_amount
 from tallystick.keys.keyfile import Signer
-from tallystick.resources.listing import Listing
+from tallystick.resources.list_base import Listing
 from tallystick.results import Receipt
 from tallystick.transport.nodes import GET_DISPUTES
 from tallystick_ledger.ids import SequenceNumber

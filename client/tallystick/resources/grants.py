@@ -18,11 +18,11 @@ from tallystick.building.draft import build, require_amount
 from tallystick.building.references import reference_number, resolve_idempotency_key
 from tallystick.errors import InvalidArgument
 from tallystick.keys.keyfile import Signer
-from tallystick.resources.listing import Listing
+from tallystick.resources.list_base import Listing
 from tallystick.results import Created, Receipt
-from tallystick.texts.named_ids import Party
+from tallystick.texts.id_resolution import Party
 from tallystick.transport.nodes import GET_GRANTS
-from tallystick_ledger.encoding.layout import Layout, id_at
+from tallystick_ledger.encoding.binary_layout import Layout, id_at
 from tallystick_ledger.ids import NO_ID, AccountId, GrantId, ListId, PrincipalId
 from tallystick_ledger.limits import RATIO_UNITS
 from tallystick_ledger.records import ClawBack, Grant, List, Relation, RelationOperation

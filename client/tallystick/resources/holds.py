@@ -27,8 +27,8 @@ from typing import Final
 
 from tallystick import limits
 from tallystick.base.blocking_calls import Blocking, awaited, call, run, waits
-from tallystick.base.card_reader import CardReader
 from tallystick.base.connection import Connection
+from tallystick.base.rate_card_reader import CardReader
 from tallystick.building.draft import Draft, build, require_amount
 from tallystick.building.references import reference_number, resolve_idempotency_key
 from tallystick.errors import InsufficientFunds, InvalidArgument
@@ -38,7 +38,7 @@ from tallystick.holding.reservation import AskPayer, Hold, Reservation
 from tallystick.holding.sizing import Sizing, WorstCase
 from tallystick.keys.keyfile import Signer
 from tallystick.off_ledger.quotes import Quote
-from tallystick.prices.lines import STANDARD
+from tallystick.prices.price_lines import STANDARD
 from tallystick.prices.usage import Usage, parse_usage
 from tallystick.reading import open_holds
 from tallystick.resources.accounts import Accounts

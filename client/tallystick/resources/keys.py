@@ -12,10 +12,10 @@ from dataclasses import replace
 
 from tallystick.building.draft import build
 from tallystick.keys.keyfile import Signer
-from tallystick.reading.reads import all_rows
+from tallystick.reading.read_requests import all_rows
 from tallystick.resources.base import Resource
 from tallystick.results import Receipt
-from tallystick.texts.named_ids import Party
+from tallystick.texts.id_resolution import Party
 from tallystick.transport.nodes import GET_KEYS
 from tallystick_ledger.ids import NO_KEY, PublicKey, SequenceNumber, TimestampNs
 from tallystick_ledger.limits import MIN_RECOVERY_NS

@@ -14,12 +14,12 @@ from tallystick.building.draft import build, require_amount
 from tallystick.keys.keyfile import Signer
 from tallystick.resources.base import Resource
 from tallystick.results import Receipt
-from tallystick.texts.named_ids import NamedIds
+from tallystick.texts.id_resolution import NamedIds
 from tallystick_ledger.ids import NO_ID, AccountId, PrincipalId, PublicKey, UnitId, ZoneId
 from tallystick_ledger.records import Limit, LimitOperation, LimitTarget, LimitWindow
 from tallystick_ledger.signing.keys import SigningKey
 from tallystick_ledger.state_rows import LimitRow
-from tallystick_ledger.zones import zone_id
+from tallystick_ledger.time_zones import zone_id
 from tallystick_proto.v1 import ledger_pb2
 
 UTC = "UTC"

@@ -8,9 +8,9 @@ A mandate reserves no funds, so a charge fails if the account cannot pay it.
 
 from tallystick.building.draft import build, require_amount
 from tallystick.keys.keyfile import Signer
-from tallystick.resources.listing import Listing
+from tallystick.resources.list_base import Listing
 from tallystick.results import Created, Receipt
-from tallystick.texts.named_ids import Party
+from tallystick.texts.id_resolution import Party
 from tallystick.transport.nodes import GET_MANDATES
 from tallystick_ledger.ids import NO_ID, AccountId, CardId, MandateId
 from tallystick_ledger.records import Mandate, MandateEnd

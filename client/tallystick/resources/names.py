@@ -13,12 +13,12 @@ from tallystick import limits
 from tallystick.building.draft import Draft, build
 from tallystick.errors import ProtocolError
 from tallystick.keys.keyfile import Signer
-from tallystick.reading.market import RegisteredName
-from tallystick.reading.reads import id_parts
+from tallystick.reading.price_comparison import RegisteredName
+from tallystick.reading.read_requests import id_parts
 from tallystick.resources.base import Resource
 from tallystick.results import Created
-from tallystick.texts.named_ids import Party
-from tallystick.texts.names import composed, require_distinct, require_name_size
+from tallystick.texts.id_resolution import Party
+from tallystick.texts.name_validation import composed, require_distinct, require_name_size
 from tallystick.transport.nodes import GET_NAMES, LIST_NAMES
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.ids import NameId, PrincipalId

@@ -18,7 +18,7 @@ from tallystick.errors import InvalidArgument
 from tallystick.keys.keyfile import Signer
 from tallystick.prices import ANY, Card, PriceCatalog, Seller, open_book
 from tallystick.prices.catalog import Found
-from tallystick.prices.ledger import (
+from tallystick.prices.ledger_records import (
     LedgerCard,
     at_rate,
     ledger_card,
@@ -26,12 +26,12 @@ from tallystick.prices.ledger import (
     names_wanted,
     parts_of,
 )
-from tallystick.reading.market import SOLD_AS, ListedCard
+from tallystick.reading.price_comparison import SOLD_AS, ListedCard
 from tallystick.resources.base import Resource
 from tallystick.resources.cards import DEFAULT_NOTICE_S, LINES_PER_ENVELOPE, Cards
 from tallystick.resources.names import Names
-from tallystick.texts.named_ids import Party
-from tallystick.texts.names import each_text
+from tallystick.texts.id_resolution import Party
+from tallystick.texts.name_validation import each_text
 from tallystick_ledger.ids import NO_ID, CardId, NameId, TimestampNs, UnitId
 from tallystick_ledger.records import NameKind
 
@@ -288,7 +288,7 @@ class _Publisher:
         """Returns the extra meter that marks which of its owner's provider names a rate card is
         sold under, if one is needed.
 
-        An owner's first provider name needs no marker. See `tallystick.reading.market`.
+        An owner's first provider name needs no marker. See `tallystick.reading.price_comparison`.
         """
         names, meters = [
             [

@@ -38,8 +38,8 @@ from tallystick_ledger.ids import AccountId, SequenceNumber
 from tallystick_ledger.limits import HASH_BYTES, ID_BYTES
 from tallystick_ledger.proofs import checkpoints, merkle
 from tallystick_ledger.proofs.checkpoints import Checkpoint
-from tallystick_ledger.proofs.notes import Note
 from tallystick_ledger.proofs.receipts import SignedReceipt
+from tallystick_ledger.proofs.signed_notes import Note
 from tallystick_ledger.signing.keys import SigningKey
 from tallystick_proto.v1 import ledger_pb2
 

@@ -26,7 +26,7 @@ from tallystick.errors import (
     TallystickError,
 )
 from tallystick.keys.keyfile import Signer
-from tallystick.reading.reads import all_rows
+from tallystick.reading.read_requests import all_rows
 from tallystick.resources.base import Resource
 from tallystick.results import Receipt
 from tallystick.transport.nodes import GET_ORDERS

@@ -17,7 +17,7 @@ from tallystick.errors import InvalidArgument, ProtocolError
 from tallystick.keys.keyfile import Signer
 from tallystick.reading.pagination import Paged
 from tallystick.resources.base import Resource
-from tallystick.texts.named_ids import Party
+from tallystick.texts.id_resolution import Party
 from tallystick.transport.nodes import GET_ROWS
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.ids import UnitId

@@ -10,7 +10,7 @@ from tallystick.keys.keyfile import Signer
 from tallystick.reading.history import HistoryFilter, decode_records
 from tallystick.resources.base import Resource
 from tallystick.results import Created, Receipt
-from tallystick.texts.named_ids import Party
+from tallystick.texts.id_resolution import Party
 from tallystick.transport.nodes import LIST_RECORDS
 from tallystick_ledger.ids import AccountId, UnitId, issuance_account
 from tallystick_ledger.records import Burn, CreditLimit, Issue, Kind, Unit, decode

@@ -7,11 +7,11 @@ from tallystick.building.draft import build
 from tallystick.keys.keyfile import Signer
 from tallystick.resources.base import Resource
 from tallystick.results import Receipt
-from tallystick.texts.names import each_text
+from tallystick.texts.name_validation import each_text
 from tallystick_ledger.records import Zone
 from tallystick_ledger.signing.keys import SigningKey
 from tallystick_ledger.state_rows import ZoneRow
-from tallystick_ledger.zones import ZoneTable, zone_id
+from tallystick_ledger.time_zones import ZoneTable, zone_id
 from tallystick_proto.v1 import ledger_pb2
 
 

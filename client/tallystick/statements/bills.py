@@ -10,9 +10,9 @@ from dataclasses import dataclass, field
 from datetime import tzinfo
 from typing import Final
 
+from tallystick.statements.export_rows import Exported
 from tallystick.statements.invoice import Sum, sums_of
 from tallystick.statements.posting import Side
-from tallystick.statements.rows import Exported
 
 _Unit = tuple[str, int]  # symbol and decimals
 NO_MODEL: Final = b""

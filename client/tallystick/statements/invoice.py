@@ -17,8 +17,8 @@ from pathlib import Path
 from typing import Final
 
 from tallystick.statements.csv_files import Reader, write_rows
+from tallystick.statements.export_rows import NOBODY, Exported, Names, Row, decimal_text
 from tallystick.statements.posting import GIVES_BACK, Posting, Side
-from tallystick.statements.rows import NOBODY, Exported, Names, Row, decimal_text
 from tallystick.statements.usage import Usage
 from tallystick.texts.timestamps import in_zone
 from tallystick_ledger.records import CaptureSource

@@ -17,8 +17,15 @@ from pathlib import Path
 from typing import Any, Final, TypeVar
 
 from tallystick.errors import ConfigurationError, InvalidArgument
+from tallystick.statements.export_rows import (
+    COLUMNS,
+    USAGE_COLUMNS,
+    Exported,
+    Row,
+    row_of,
+    usage_row_of,
+)
 from tallystick.statements.posting import Posting
-from tallystick.statements.rows import COLUMNS, USAGE_COLUMNS, Exported, Row, row_of, usage_row_of
 from tallystick.statements.usage import Usage
 from tallystick.texts.text_files import locked, replacing
 from tallystick.texts.timestamps import in_zone

@@ -1,16 +1,10 @@
 """Re-exports the row builders and the CSV and Parquet writers.
 
-`rows` defines the columns, and `csv_files` and `parquet_files` write the files.
+`export_rows` defines the columns, and `csv_files` and `parquet_files` write the files.
 """
 
 from tallystick.statements.csv_files import Reader, write_csv, write_rows, write_usage_csv
-from tallystick.statements.parquet_files import (
-    MAX_DECIMAL,
-    USAGE_DIRECTORY,
-    write_parquet,
-    write_usage_parquet,
-)
-from tallystick.statements.rows import (
+from tallystick.statements.export_rows import (
     COLUMNS,
     USAGE_COLUMNS,
     Exported,
@@ -18,6 +12,12 @@ from tallystick.statements.rows import (
     Row,
     row_of,
     usage_row_of,
+)
+from tallystick.statements.parquet_files import (
+    MAX_DECIMAL,
+    USAGE_DIRECTORY,
+    write_parquet,
+    write_usage_parquet,
 )
 
 __all__ = [

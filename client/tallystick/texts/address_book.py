@@ -20,7 +20,7 @@ from typing import Any, Final, TypeVar
 from tallystick.errors import ConfigurationError, InvalidArgument
 from tallystick.texts.hexadecimal import digits_of, id_advice
 from tallystick.texts.text_files import locked, read_text, write_text
-from tallystick_ledger.config.documents import did_you_mean, json_error, parse_json
+from tallystick_ledger.config.toml_json_parsing import did_you_mean, json_error, parse_json
 from tallystick_ledger.errors import SavedTextError
 from tallystick_ledger.ids import AccountId, PrincipalId, UnitId
 from tallystick_ledger.limits import ID_BYTES, MAX_UNIT_EXPONENT

@@ -17,8 +17,8 @@ from pathlib import Path
 from typing import Any, Final, TypeVar
 
 from tallystick.errors import ConfigurationError, TallystickError
-from tallystick_ledger.config.documents import parse_json, parse_toml
 from tallystick_ledger.config.text_files import decode_text
+from tallystick_ledger.config.toml_json_parsing import parse_json, parse_toml
 from tallystick_ledger.errors import SavedTextError
 
 # Larger than any handwritten file.

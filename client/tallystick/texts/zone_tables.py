@@ -12,7 +12,7 @@ from tallystick.errors import InvalidArgument
 from tallystick.texts.time_zones import time_zone
 from tallystick_ledger.ids import TimestampNs
 from tallystick_ledger.limits import MAX_TRANSITIONS
-from tallystick_ledger.zones import SECOND_NS, ZoneTable
+from tallystick_ledger.time_zones import SECOND_NS, ZoneTable
 
 # No zone has changed its offset twice within this interval.
 _STEP_S: Final = 86_400

@@ -19,7 +19,7 @@ import grpc
 import grpc.aio
 
 from tallystick import limits
-from tallystick.transport import forks
+from tallystick.transport import fork_safety
 
 # Measured for 1 MiB messages on one stream: 978 MiB/s with gRPC's defaults, 1,935 with these.
 _OPTIONS: Final[tuple[tuple[str, int], ...]] = (
@@ -64,7 +64,7 @@ def dial(address: str, tls: Trust, name: str = "") -> grpc.aio.Channel:
     options = (*_OPTIONS, ("grpc.enable_http_proxy", int(not is_this_machine(address))))
     if name:
         options = (*options, ("grpc.ssl_target_name_override", name))
-    with forks.may_open():
+    with fork_safety.may_open():
         if tls is None:
             return grpc.aio.insecure_channel(address, options=options)
         credentials = grpc.ssl_channel_credentials(tls) if isinstance(tls, bytes) else tls

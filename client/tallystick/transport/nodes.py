@@ -33,7 +33,7 @@ from google.protobuf.message import Message
 
 from tallystick import limits
 from tallystick.errors import ConfigurationError
-from tallystick.transport import forks
+from tallystick.transport import fork_safety
 from tallystick.transport.direct_connection import DirectConnection, open_link
 from tallystick.transport.grpc_channels import Trust, dial, proxy_advice, proxy_variable
 from tallystick.transport.persistent_stream import PersistentStream, StreamUnavailable
@@ -381,7 +381,7 @@ class NodePool:
         node = self._nodes.get(address)
         if node is None:
             self.loop = asyncio.get_running_loop()
-            forks.watch(self)
+            fork_safety.watch(self)
             name = self._names.get(address, "")
             node = Node(address, self._tls, self._connection_lost, name)
             self._nodes[address] = node
@@ -395,7 +395,7 @@ class NodePool:
             ConfigurationError: The address is invalid.
         """
         require_address(address)
-        forks.watch(self)
+        fork_safety.watch(self)
         return Node(address, self._tls, name=name)
 
     def learn(self, places: Mapping[str, str]) -> None:

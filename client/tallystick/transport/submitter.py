@@ -5,8 +5,8 @@ MiB of envelopes is signed and sent together. There is no batching timer: a sing
 in the next event loop iteration, and those that arrive while the window is full go together when it
 opens. Batches therefore grow with load. Signing starts while the queue fills (`EarlySigning`).
 
-A task delivers each message (`delivery.py`). Other nodes must confirm a rejection before it is
-final (`reading/confirmation.py`).
+A task delivers each message (`submit_retry_loop.py`). Other nodes must confirm a rejection before
+it is final (`reading/second_node_confirmation.py`).
 """
 
 import asyncio
@@ -20,9 +20,9 @@ from tallystick.building.envelopes import EarlySigning, Sendable, sign
 from tallystick.environment import Environment
 from tallystick.errors import InvalidArgument
 from tallystick.results import Receipt
-from tallystick.transport.delivery import Delivery
 from tallystick.transport.nodes import Node, NodePool
-from tallystick.transport.outcomes import (
+from tallystick.transport.retry import Backoff
+from tallystick.transport.submit_outcomes import (
     Lookup,
     Step,
     Verdict,
@@ -30,7 +30,7 @@ from tallystick.transport.outcomes import (
     connection_error,
     interpret,
 )
-from tallystick.transport.retry import Backoff
+from tallystick.transport.submit_retry_loop import Delivery
 from tallystick_ledger.codes import Code
 
 

@@ -11,10 +11,10 @@ from typing import Any, ClassVar, Final
 from tallystick import Meter, Usage
 from tallystick.prices.meters import Group
 from tallystick_gateway import limits
-from tallystick_gateway.apis import schema
-from tallystick_gateway.apis.schema import Builder, Rule, Schema
+from tallystick_gateway.apis import request_allowlist
+from tallystick_gateway.apis.request_allowlist import Builder, Rule, Schema
 from tallystick_gateway.apis.sse import KEEP_ALIVE
-from tallystick_gateway.billing.tracker import UsageTracker
+from tallystick_gateway.billing.usage_tracker import UsageTracker
 from tallystick_gateway.errors import ApiError, invalid_request, malformed_response
 from tallystick_gateway.json_codec import Json, Verbatim, as_object, dumps, objects_in
 from tallystick_gateway.settings import Route
@@ -44,13 +44,17 @@ def _template_arguments(builder: Builder, value: object, path: str) -> object:
     """Keeps a request's chat template variables, except any that would replace the template
     itself.
     """
-    allowed = dict.fromkeys(as_object(value).keys() - _TEMPLATE_ARGUMENTS, schema.template_option)
+    allowed = dict.fromkeys(
+        as_object(value).keys() - _TEMPLATE_ARGUMENTS, request_allowlist.template_option
+    )
     return builder.rebuild(value, allowed, path)
 
 
 def _logprobs(_: Builder, value: object, path: str) -> object:
     if not isinstance(value, int) or not 0 <= value <= limits.MAX_LOGPROBS:
-        raise schema.expected(path, f"at most {limits.MAX_LOGPROBS} alternatives per token")
+        raise request_allowlist.expected(
+            path, f"at most {limits.MAX_LOGPROBS} alternatives per token"
+        )
     return value
 
 
@@ -59,13 +63,13 @@ def _grammar(_: Builder, value: object, path: str) -> object:
     valid UTF-8.
     """
     if type(value) is not str or re.search(r"<\[\s*[0-9]", value):
-        raise schema.expected(path, "a grammar without token ids")
+        raise request_allowlist.expected(path, "a grammar without token ids")
     return value
 
 
 # Options of OpenAI, vLLM, SGLang, llama.cpp and DashScope that cannot lengthen a response.
 SAMPLING: Final[Schema] = {
-    **schema.options(
+    **request_allowlist.options(
         """
         add_special_tokens allowed_token_ids bad_words cache_prompt cache_salt dry_allowed_length
         dry_base dry_multiplier dry_penalty_last_n dry_sequence_breakers dynatemp_exponent
@@ -82,11 +86,11 @@ SAMPLING: Final[Schema] = {
         """
     ),
     **dict.fromkeys(("logprobs", "n_probs", "top_logprobs"), _logprobs),
-    **dict.fromkeys(("reasoning_effort", "tool_choice"), schema.template_option),
+    **dict.fromkeys(("reasoning_effort", "tool_choice"), request_allowlist.template_option),
     "grammar": _grammar,
     "chat_template_kwargs": _template_arguments,
-    "use_beam_search": schema.refuse("Beams are not counted as tokens. Use n.", False),
-    "service_tier": schema.refuse(
+    "use_beam_search": request_allowlist.refuse("Beams are not counted as tokens. Use n.", False),
+    "service_tier": request_allowlist.refuse(
         "Only the default tier has a price. Remove it.", "auto", "default", "standard_only"
     ),
 }
@@ -199,7 +203,7 @@ class Api(ABC):
 
     def __init__(self) -> None:
         handled = ("model", *(("stream", *CAP_FIELDS, *CHOICE_FIELDS) if self.generates else ()))
-        self._reserved: dict[str, Rule] = dict.fromkeys(handled, schema.ignored)
+        self._reserved: dict[str, Rule] = dict.fromkeys(handled, request_allowlist.ignored)
         self._schema = {**self.rules, **self._reserved}
 
     def parse(self, given: Json, routes: Mapping[str, Route]) -> Request:
@@ -212,11 +216,13 @@ class Api(ABC):
         builder, rules = Builder(route), self._schema
         if route.fields:
             checked = {name: rules[name] for name in (*self.required, "tools") if name in rules}
-            rules = {**rules, **dict.fromkeys(route.fields, schema.template_option)}
+            rules = {**rules, **dict.fromkeys(route.fields, request_allowlist.template_option)}
             rules |= checked | self._reserved
         for name in route.refused_fields:
             if given.get(name) is not None:
-                raise schema.unsupported(name, "The provider has disabled this field. Remove it.")
+                raise request_allowlist.unsupported(
+                    name, "The provider has disabled this field. Remove it."
+                )
         for name in self.required:
             if given.get(name) is None:
                 raise invalid_request(name, f"Missing required field: {name}.")
@@ -224,11 +230,17 @@ class Api(ABC):
         fields["model"] = route.model or model
         request = Request(self, model, route, fields, builder)
         if self.generates:
-            caps = [schema.integer(given, x) for x in CAP_FIELDS if given.get(x) != _UNLIMITED]
+            caps = [
+                request_allowlist.integer(given, x)
+                for x in CAP_FIELDS
+                if given.get(x) != _UNLIMITED
+            ]
             request.cap = min([route.max_output, *filter(None, caps)])
             request.is_cap_added = not any(caps)
-            request.is_stream = schema.boolean(given, "stream")
-            counts = (schema.integer(given, name, limits.MAX_CHOICES) for name in CHOICE_FIELDS)
+            request.is_stream = request_allowlist.boolean(given, "stream")
+            counts = (
+                request_allowlist.integer(given, name, limits.MAX_CHOICES) for name in CHOICE_FIELDS
+            )
             request.choices = max([1, *filter(None, counts)])
             _check_tool_choice(given, builder, fields)
         self.complete(request, given)
@@ -244,7 +256,7 @@ class Api(ABC):
         """
         if request.choices > 1:
             name = next(name for name in CHOICE_FIELDS if given.get(name))
-            raise schema.unsupported(name, "Send one request for each response.")
+            raise request_allowlist.unsupported(name, "Send one request for each response.")
 
     def upstream_body(self, request: Request, cap: int | None, *, stream: bool) -> Json:
         """Returns the request body for the model server. `cap` is the output token limit, or None
@@ -274,7 +286,7 @@ class Api(ABC):
 
     def _route(self, model: object, routes: Mapping[str, Route]) -> tuple[str, Route]:
         if type(model) is not str:
-            raise schema.expected("model", "the name of a model: see /v1/models")
+            raise request_allowlist.expected("model", "the name of a model: see /v1/models")
         route = routes.get(model)
         if route is None:
             raise model_not_found(model)
@@ -315,7 +327,7 @@ def _check_tool_choice(given: Json, builder: Builder, fields: Json) -> None:
 
     remaining = [each for each in targets if not is_dropped(each)]
     if dropped and mode not in (None, "auto", "none") and not (remaining and fields["tools"]):
-        raise schema.unsupported(
+        raise request_allowlist.unsupported(
             "tool_choice",
             f"It requires the server-side tool {str(dropped[0]['type'])[:64]!r}, which has no "
             "price here. Use a function that the client runs.",

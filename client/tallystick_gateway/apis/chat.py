@@ -3,8 +3,7 @@
 from typing import ClassVar, Final
 
 from tallystick_gateway import limits
-from tallystick_gateway.apis import schema
-from tallystick_gateway.apis.assembly import Assembly
+from tallystick_gateway.apis import request_allowlist
 from tallystick_gateway.apis.base import (
     SAMPLING,
     Api,
@@ -16,10 +15,19 @@ from tallystick_gateway.apis.base import (
     shortened,
     without_cost,
 )
-from tallystick_gateway.apis.schema import Builder, Schema, extra, label, nested, option, text
+from tallystick_gateway.apis.chunk_assembly import Assembly
+from tallystick_gateway.apis.request_allowlist import (
+    Builder,
+    Schema,
+    extra,
+    label,
+    nested,
+    option,
+    text,
+)
 from tallystick_gateway.apis.sse import DONE, data_event
 from tallystick_gateway.apis.upstream_errors import upstream_error
-from tallystick_gateway.billing.tracker import UsageTracker
+from tallystick_gateway.billing.usage_tracker import UsageTracker
 from tallystick_gateway.errors import ApiError, malformed_response
 from tallystick_gateway.json_codec import Json, as_object, objects_in, parse_response
 
@@ -33,19 +41,24 @@ def _image_url(builder: Builder, value: object, path: str) -> object:
 
 
 _TEXT_PART: Final[Schema] = {"text": text, "cache_control": option}
-_PART: Final = schema.tagged(
+_PART: Final = request_allowlist.tagged(
     {
         "text": _TEXT_PART,
         "refusal": {"refusal": text},
         "image_url": {"image_url": _image_url, "cache_control": option},
         "thinking": {
-            "thinking": schema.text_or(
-                schema.array(schema.tagged({"text": {"text": extra}}, schema.refuse_part)), extra
+            "thinking": request_allowlist.text_or(
+                request_allowlist.array(
+                    request_allowlist.tagged(
+                        {"text": {"text": extra}}, request_allowlist.refuse_part
+                    )
+                ),
+                extra,
             ),
             "signature": option,
         },
     },
-    schema.refuse_part,
+    request_allowlist.refuse_part,
 )
 _FUNCTION_CALL: Final = nested({"name": label, "arguments": extra})
 _TOOL_CALL: Final[Schema] = {
@@ -54,14 +67,14 @@ _TOOL_CALL: Final[Schema] = {
     "custom": nested({"name": label, "input": extra}),
     "extra_content": option,  # Gemini's thought signatures
 }
-_MESSAGE: Final = schema.message(
+_MESSAGE: Final = request_allowlist.message(
     {
         **dict.fromkeys(("role", "name", "tool_call_id"), label),
         # Chat templates leave out the reasoning of earlier turns.
         **dict.fromkeys(("reasoning", "reasoning_content", "reasoning_details", "refusal"), extra),
-        **schema.options("cache_control extra_content partial prefix"),
-        "content": schema.text_or(schema.array(_PART)),
-        "tool_calls": schema.array(nested(_TOOL_CALL)),
+        **request_allowlist.options("cache_control extra_content partial prefix"),
+        "content": request_allowlist.text_or(request_allowlist.array(_PART)),
+        "tool_calls": request_allowlist.array(nested(_TOOL_CALL)),
         "function_call": _FUNCTION_CALL,
     }
 )
@@ -70,12 +83,12 @@ FUNCTION: Final[Schema] = {
     "strict": option,
 }
 CUSTOM_TOOL: Final[Schema] = dict.fromkeys(("name", "description", "format"), extra)
-_TOOL: Final = schema.tagged(
+_TOOL: Final = request_allowlist.tagged(
     {
         "function": {"function": nested(FUNCTION), "cache_control": option},
         "custom": {"custom": nested(CUSTOM_TOOL)},
     },
-    schema.drop_type,
+    request_allowlist.drop_type,
     default="function",
 )
 
@@ -96,7 +109,7 @@ def _only_false(builder: Builder, value: object, path: str) -> object:
 
 def _text_only(_: Builder, value: object, path: str) -> object:
     if value != ["text"]:
-        raise schema.unsupported(path, 'Only text output is supported. Send ["text"].')
+        raise request_allowlist.unsupported(path, 'Only text output is supported. Send ["text"].')
     return value
 
 
@@ -106,24 +119,30 @@ class ChoicesApi(Api):
     shared_rules: ClassVar[Schema] = {
         **SAMPLING,
         "response_format": option,
-        "stream_options": schema.ignored,
-        "best_of": schema.ignored,
+        "stream_options": request_allowlist.ignored,
+        "best_of": request_allowlist.ignored,
     }
 
     def complete(self, request: Request, given: Json) -> None:
         """Reads the number of choices and the streaming options."""
         if "best_of" not in request.fields and given.get("best_of") is not None:
             if given["best_of"] not in (1, request.choices):
-                raise schema.unsupported("best_of", "Use `n` to request several choices instead.")
+                raise request_allowlist.unsupported(
+                    "best_of", "Use `n` to request several choices instead."
+                )
             request.prompt.drop("best_of")
         if request.choices > 1:
             request.fields["n"] = request.choices
         request.fields.pop("stream_options", None)
         stream_options = given.get("stream_options") or {}
-        known = dict.fromkeys(("include_usage", "continuous_usage_stats"), schema.ignored)
+        known = dict.fromkeys(
+            ("include_usage", "continuous_usage_stats"), request_allowlist.ignored
+        )
         request.prompt.rebuild(stream_options, known, "stream_options")
-        request.wants_usage = schema.boolean(stream_options, "include_usage")
-        request.wants_running_usage = schema.boolean(stream_options, "continuous_usage_stats")
+        request.wants_usage = request_allowlist.boolean(stream_options, "include_usage")
+        request.wants_running_usage = request_allowlist.boolean(
+            stream_options, "continuous_usage_stats"
+        )
 
     def upstream_body(self, request: Request, cap: int | None, *, stream: bool) -> Json:
         """Returns the request body for the model server, asking it to report usage if the response
@@ -142,22 +161,22 @@ class Chat(ChoicesApi):
     required = ("messages",)
     rules: ClassVar[Schema] = {
         **ChoicesApi.shared_rules,
-        **schema.options(
+        **request_allowlist.options(
             """
             add_generation_prompt continue_final_message function_call metadata parallel_tool_calls
             tool_stream verbosity
             """
         ),
-        "messages": schema.conversation(_message),
-        "tools": schema.array(_TOOL),
-        "functions": schema.array(nested(FUNCTION)),
+        "messages": request_allowlist.conversation(_message),
+        "tools": request_allowlist.array(_TOOL),
+        "functions": request_allowlist.array(nested(FUNCTION)),
         "documents": extra,
-        "reasoning": nested(schema.options("effort enabled exclude max_tokens summary")),
-        "thinking": nested(schema.options("type budget_tokens clear_thinking")),
+        "reasoning": nested(request_allowlist.options("effort enabled exclude max_tokens summary")),
+        "thinking": nested(request_allowlist.options("type budget_tokens clear_thinking")),
         "thinking_budget": option,
         "store": _only_false,
         "modalities": _text_only,
-        "audio": schema.refuse("Only text output is supported. Remove the field."),
+        "audio": request_allowlist.refuse("Only text output is supported. Remove the field."),
     }
 
     def complete(self, request: Request, given: Json) -> None:
@@ -166,7 +185,9 @@ class Chat(ChoicesApi):
         """
         super().complete(request, given)
         if given.get("thinking_budget") not in (None, 0, -1):
-            budget = min(schema.integer(given, "thinking_budget") or 0, request.route.max_output)
+            budget = min(
+                request_allowlist.integer(given, "thinking_budget") or 0, request.route.max_output
+            )
             request.fields["thinking_budget"] = request.thinking_tokens = budget
 
     def reader(self, request: Request, tracker: UsageTracker) -> "ChatReader":

@@ -3,11 +3,11 @@
 from typing import ClassVar
 
 from tallystick_gateway import limits
-from tallystick_gateway.apis import schema
+from tallystick_gateway.apis import request_allowlist
 from tallystick_gateway.apis.base import Request
 from tallystick_gateway.apis.chat import ChatReader, ChoicesApi
-from tallystick_gateway.apis.schema import Schema
-from tallystick_gateway.billing.tracker import UsageTracker
+from tallystick_gateway.apis.request_allowlist import Schema
+from tallystick_gateway.billing.usage_tracker import UsageTracker
 from tallystick_gateway.json_codec import Json
 
 
@@ -16,9 +16,9 @@ class Completions(ChoicesApi):
     required = ("prompt",)
     rules: ClassVar[Schema] = {
         **ChoicesApi.shared_rules,
-        "prompt": schema.inputs,
-        "suffix": schema.extra,
-        "echo": schema.option,
+        "prompt": request_allowlist.inputs,
+        "suffix": request_allowlist.extra,
+        "echo": request_allowlist.option,
     }
 
     def complete(self, request: Request, given: Json) -> None:
@@ -29,7 +29,9 @@ class Completions(ChoicesApi):
         request.prompts = request.prompt.messages
         request.choices *= request.prompts
         if request.choices > limits.MAX_CHOICES:
-            raise schema.expected("prompt", f"at most {limits.MAX_CHOICES} choices in all")
+            raise request_allowlist.expected(
+                "prompt", f"at most {limits.MAX_CHOICES} choices in all"
+            )
 
     def reader(self, request: Request, tracker: UsageTracker) -> "CompletionReader":
         return CompletionReader(request, tracker)

@@ -7,11 +7,11 @@ from contextlib import suppress
 from typing import ClassVar, Final
 
 from tallystick_gateway import limits
-from tallystick_gateway.apis import schema
+from tallystick_gateway.apis import request_allowlist
 from tallystick_gateway.apis.base import Api, Reader, Request, Summary
-from tallystick_gateway.apis.schema import Schema, text
+from tallystick_gateway.apis.request_allowlist import Schema, text
 from tallystick_gateway.apis.upstream_errors import upstream_error
-from tallystick_gateway.billing.tracker import UsageTracker
+from tallystick_gateway.billing.usage_tracker import UsageTracker
 from tallystick_gateway.errors import UpstreamError, malformed_response
 from tallystick_gateway.json_codec import (
     Json,
@@ -30,8 +30,8 @@ class Embeddings(Api):
     generates = False
     required: ClassVar[tuple[str, ...]] = ("input",)
     rules: ClassVar[Schema] = {
-        "input": schema.inputs,
-        **schema.options(
+        "input": request_allowlist.inputs,
+        **request_allowlist.options(
             """
             add_special_tokens dimensions embd_normalize encoding_format input_type normalize task
             truncate truncate_prompt_tokens user
@@ -42,7 +42,9 @@ class Embeddings(Api):
     def complete(self, request: Request, _: Json) -> None:
         """Finishes parsing a request, and enforces the limit on the number of inputs."""
         if request.prompt.messages > limits.MAX_INPUTS:
-            raise schema.expected(self.required[0], f"at most {limits.MAX_INPUTS:,} items")
+            raise request_allowlist.expected(
+                self.required[0], f"at most {limits.MAX_INPUTS:,} items"
+            )
 
     def reader(self, request: Request, tracker: UsageTracker) -> "InputOnlyReader":
         return InputOnlyReader(request, tracker)
@@ -55,8 +57,12 @@ class Rerank(Embeddings):
     required = ("documents", "query")
     rules: ClassVar[Schema] = {
         "query": text,
-        "documents": schema.conversation(schema.text_or(schema.nested({"text": text}))),
-        **schema.options("max_tokens_per_doc return_documents top_n truncate_prompt_tokens user"),
+        "documents": request_allowlist.conversation(
+            request_allowlist.text_or(request_allowlist.nested({"text": text}))
+        ),
+        **request_allowlist.options(
+            "max_tokens_per_doc return_documents top_n truncate_prompt_tokens user"
+        ),
     }
 
     def complete(self, request: Request, given: Json) -> None:

@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from typing import ClassVar, Final
 
 from tallystick import Meter
-from tallystick_gateway.apis import schema
+from tallystick_gateway.apis import request_allowlist
 from tallystick_gateway.apis.base import (
     SAMPLING,
     Api,
@@ -16,10 +16,18 @@ from tallystick_gateway.apis.base import (
     shortened,
     without_cost,
 )
-from tallystick_gateway.apis.schema import Builder, Schema, extra, label, nested, option, text
+from tallystick_gateway.apis.request_allowlist import (
+    Builder,
+    Schema,
+    extra,
+    label,
+    nested,
+    option,
+    text,
+)
 from tallystick_gateway.apis.sse import DONE, named_event
 from tallystick_gateway.apis.upstream_errors import CONTEXT_LENGTH, upstream_error
-from tallystick_gateway.billing.tracker import UsageTracker
+from tallystick_gateway.billing.usage_tracker import UsageTracker
 from tallystick_gateway.errors import ApiError, UpstreamError, malformed_response
 from tallystick_gateway.json_codec import Json, as_object, parse_response
 
@@ -50,18 +58,20 @@ def _image_data(builder: Builder, value: object, path: str) -> object:
 
 def _media_type(_: Builder, value: object, path: str) -> object:
     if type(value) is not str or not re.fullmatch(r"image/[\w.+-]{1,40}", value):
-        raise schema.expected(path, "an image type, such as image/png")
+        raise request_allowlist.expected(path, "an image type, such as image/png")
     return value
 
 
 def _other_source(_: Builder, kind: str, path: str) -> object:
     remedy = f"The type {kind!r} is not supported. Send images as base64, and documents as text."
-    raise schema.unsupported_content(path, remedy)
+    raise request_allowlist.unsupported_content(path, remedy)
 
 
 def _other_block(builder: Builder, kind: str, path: str) -> object:
     is_server_side = kind.endswith(("_tool_use", "_tool_result"))
-    return (schema.drop_type if is_server_side else schema.refuse_part)(builder, kind, path)
+    return (request_allowlist.drop_type if is_server_side else request_allowlist.refuse_part)(
+        builder, kind, path
+    )
 
 
 def _cached(blocks: Mapping[str, Schema]) -> dict[str, Schema]:
@@ -72,12 +82,14 @@ _MEDIA: Final = _cached(
     {
         "text": {"text": text},
         "image": {
-            "source": schema.tagged(
+            "source": request_allowlist.tagged(
                 {"base64": {"media_type": _media_type, "data": _image_data}}, _other_source
             )
         },
         "document": {
-            "source": schema.tagged({"text": {"media_type": label, "data": extra}}, _other_source),
+            "source": request_allowlist.tagged(
+                {"text": {"media_type": label, "data": extra}}, _other_source
+            ),
             **dict.fromkeys(("title", "context"), extra),
             "citations": option,
         },
@@ -90,23 +102,29 @@ _BLOCKS: Final = _MEDIA | _cached(
         "tool_result": {
             "tool_use_id": label,
             "is_error": option,
-            "content": schema.text_or(schema.array(schema.tagged(_MEDIA, schema.refuse_part))),
+            "content": request_allowlist.text_or(
+                request_allowlist.array(
+                    request_allowlist.tagged(_MEDIA, request_allowlist.refuse_part)
+                )
+            ),
         },
         "thinking": {"thinking": extra, "signature": option},
         "redacted_thinking": {"data": option},
     }
 )
 _TOOL_FIELDS: Final[Schema] = {
-    "type": schema.tag,
+    "type": request_allowlist.tag,
     **dict.fromkeys(("name", "description", "input_schema", "input_examples"), extra),
-    **schema.options(
+    **request_allowlist.options(
         """
         cache_control defer_loading display_height_px display_number display_width_px
         eager_input_streaming max_characters strict
         """
     ),
 }
-_CUSTOM_TOOL: Final = schema.tagged({"custom": _TOOL_FIELDS}, schema.drop_type, default="custom")
+_CUSTOM_TOOL: Final = request_allowlist.tagged(
+    {"custom": _TOOL_FIELDS}, request_allowlist.drop_type, default="custom"
+)
 
 
 def _tool(builder: Builder, value: object, path: str) -> object:
@@ -130,25 +148,31 @@ class Messages(Api):
     keep_alive = named_event({"type": "ping"})
     rules: ClassVar[Schema] = {
         **SAMPLING,
-        **schema.options("cache_control metadata output_format stop_sequences"),
-        "messages": schema.conversation(
-            schema.message(
+        **request_allowlist.options("cache_control metadata output_format stop_sequences"),
+        "messages": request_allowlist.conversation(
+            request_allowlist.message(
                 {
                     "role": label,
-                    "content": schema.text_or(schema.array(schema.tagged(_BLOCKS, _other_block))),
+                    "content": request_allowlist.text_or(
+                        request_allowlist.array(request_allowlist.tagged(_BLOCKS, _other_block))
+                    ),
                 }
             )
         ),
-        "system": schema.text_or(
-            schema.array(schema.tagged({"text": _MEDIA["text"]}, schema.refuse_part))
+        "system": request_allowlist.text_or(
+            request_allowlist.array(
+                request_allowlist.tagged({"text": _MEDIA["text"]}, request_allowlist.refuse_part)
+            )
         ),
-        "tools": schema.array(_tool),
-        "thinking": nested(schema.options("type budget_tokens display")),
-        "output_config": nested(schema.options("effort format")),
-        "context_management": nested({"edits": schema.array(_context_edit)}),
-        "container": schema.refuse("Server-side tools have no price here. Remove it."),
-        "speed": schema.refuse("Only the standard speed has a price.", "standard"),
-        "inference_geo": schema.refuse("The provider chooses the region. Remove it.", "global"),
+        "tools": request_allowlist.array(_tool),
+        "thinking": nested(request_allowlist.options("type budget_tokens display")),
+        "output_config": nested(request_allowlist.options("effort format")),
+        "context_management": nested({"edits": request_allowlist.array(_context_edit)}),
+        "container": request_allowlist.refuse("Server-side tools have no price here. Remove it."),
+        "speed": request_allowlist.refuse("Only the standard speed has a price.", "standard"),
+        "inference_geo": request_allowlist.refuse(
+            "The provider chooses the region. Remove it.", "global"
+        ),
     }
 
     def upstream_body(self, request: Request, cap: int | None, *, stream: bool) -> Json:

@@ -6,7 +6,7 @@ always false, and a request that refers to an earlier response, a conversation o
 
 from typing import ClassVar, Final
 
-from tallystick_gateway.apis import schema
+from tallystick_gateway.apis import request_allowlist
 from tallystick_gateway.apis.base import (
     SAMPLING,
     Api,
@@ -18,10 +18,10 @@ from tallystick_gateway.apis.base import (
     shortened,
 )
 from tallystick_gateway.apis.chat import CUSTOM_TOOL, FUNCTION
-from tallystick_gateway.apis.schema import Builder, Schema, extra, label, option, text
+from tallystick_gateway.apis.request_allowlist import Builder, Schema, extra, label, option, text
 from tallystick_gateway.apis.sse import DONE, named_event
 from tallystick_gateway.apis.upstream_errors import upstream_error
-from tallystick_gateway.billing.tracker import UsageTracker
+from tallystick_gateway.billing.usage_tracker import UsageTracker
 from tallystick_gateway.errors import ApiError, malformed_response
 from tallystick_gateway.json_codec import Json, as_object, parse_response
 
@@ -38,10 +38,10 @@ _USAGE_NAMES: Final = {
 
 def _other_item(builder: Builder, kind: str, path: str) -> object:
     if kind == "item_reference":
-        raise schema.unsupported(f"{path}.item_reference", _SEND_ALL)
+        raise request_allowlist.unsupported(f"{path}.item_reference", _SEND_ALL)
     if kind.endswith("_call"):  # the record of a server-side tool
-        return schema.drop_type(builder, kind, path)
-    raise schema.unsupported_content(
+        return request_allowlist.drop_type(builder, kind, path)
+    raise request_allowlist.unsupported_content(
         path, f"The type {kind!r} is not supported. Send messages, reasoning and tool calls."
     )
 
@@ -53,9 +53,9 @@ def _only_empty(builder: Builder, value: object, path: str) -> object:
     return value if value == [] else builder.drop(path)
 
 
-_CONTENT: Final = schema.text_or(
-    schema.array(
-        schema.tagged(
+_CONTENT: Final = request_allowlist.text_or(
+    request_allowlist.array(
+        request_allowlist.tagged(
             {
                 "input_text": {"text": text},
                 "output_text": {
@@ -67,22 +67,24 @@ _CONTENT: Final = schema.text_or(
                 "input_image": {
                     "image_url": Builder.add_image,
                     "detail": option,
-                    "file_id": schema.refuse("Send images in the request, encoded as base64."),
+                    "file_id": request_allowlist.refuse(
+                        "Send images in the request, encoded as base64."
+                    ),
                 },
             },
-            schema.refuse_part,
+            request_allowlist.refuse_part,
         )
     )
 )
-_REASONING_PARTS: Final = schema.array(
-    schema.tagged(
+_REASONING_PARTS: Final = request_allowlist.array(
+    request_allowlist.tagged(
         {kind: {"text": extra} for kind in ("summary_text", "reasoning_text", "text")},
-        schema.refuse_part,
+        request_allowlist.refuse_part,
     )
 )
 _ITEM_LABELS: Final[Schema] = dict.fromkeys(("id", "status"), option)
 _CALL: Final[Schema] = {**_ITEM_LABELS, **dict.fromkeys(("call_id", "name", "namespace"), label)}
-_TYPED_ITEM: Final = schema.tagged(
+_TYPED_ITEM: Final = request_allowlist.tagged(
     {
         "message": {**_ITEM_LABELS, "role": label, "phase": option, "content": _CONTENT},
         "reasoning": {
@@ -108,17 +110,19 @@ _FUNCTIONS: Final[dict[str, Schema]] = {
     "function": {**FUNCTION, "defer_loading": option},
     "custom": CUSTOM_TOOL,
 }
-_TOOL: Final = schema.tagged(
+_TOOL: Final = request_allowlist.tagged(
     {
         **_FUNCTIONS,
         "local_shell": {},
         "apply_patch": {},
         "namespace": {
             **dict.fromkeys(("name", "description"), extra),
-            "tools": schema.array(schema.tagged(_FUNCTIONS, schema.drop_type)),
+            "tools": request_allowlist.array(
+                request_allowlist.tagged(_FUNCTIONS, request_allowlist.drop_type)
+            ),
         },
     },
-    schema.drop_type,
+    request_allowlist.drop_type,
 )
 
 
@@ -127,7 +131,7 @@ def _item(builder: Builder, value: object, path: str) -> object:
     if item.get("type") in (None, "message") and type(item.get("role")) is not str:
         if item.keys() == {"id"}:
             return _other_item(builder, "item_reference", path)
-        raise schema.expected(path, "an object with a role or a type")
+        raise request_allowlist.expected(path, "an object with a role or a type")
     if item and item.get("type") is None:  # llama.cpp requires it in the model's own messages
         value = {**item, "type": "message"}
     return _TYPED_ITEM(builder, value, path)
@@ -139,20 +143,22 @@ class Responses(Api):
     required = ("input",)
     rules: ClassVar[Schema] = {
         **SAMPLING,
-        **schema.options("include metadata parallel_tool_calls text truncation"),
-        **dict.fromkeys(("previous_response_id", "conversation"), schema.refuse(_SEND_ALL, "")),
-        "input": schema.text_or(schema.conversation(_item)),
+        **request_allowlist.options("include metadata parallel_tool_calls text truncation"),
+        **dict.fromkeys(
+            ("previous_response_id", "conversation"), request_allowlist.refuse(_SEND_ALL, "")
+        ),
+        "input": request_allowlist.text_or(request_allowlist.conversation(_item)),
         "instructions": text,
-        "tools": schema.array(_TOOL),
-        "reasoning": schema.nested(
+        "tools": request_allowlist.array(_TOOL),
+        "reasoning": request_allowlist.nested(
             {
-                **schema.options("context effort generate_summary summary"),
-                "mode": schema.refuse("Only the standard mode has a price.", "standard"),
+                **request_allowlist.options("context effort generate_summary summary"),
+                "mode": request_allowlist.refuse("Only the standard mode has a price.", "standard"),
             }
         ),
         "store": lambda builder, value, path: value and builder.drop(path),
-        "prompt": schema.refuse("Stored prompts are not available. Send instructions."),
-        "background": schema.refuse("Use stream: true for long responses.", False),
+        "prompt": request_allowlist.refuse("Stored prompts are not available. Send instructions."),
+        "background": request_allowlist.refuse("Use stream: true for long responses.", False),
     }
 
     def complete(self, request: Request, given: Json) -> None:

@@ -55,10 +55,10 @@ from tallystick import (
     X402Payment,
 )
 from tallystick_gateway import limits
-from tallystick_gateway.billing.journal import Journal, OpenHold, Used
+from tallystick_gateway.billing.funds_wait_queue import WaitQueue
+from tallystick_gateway.billing.hold_journal import Journal, OpenHold, Used
 from tallystick_gateway.billing.payer import Payer
 from tallystick_gateway.billing.pricing import Pricing
-from tallystick_gateway.billing.wait_queue import WaitQueue
 from tallystick_gateway.errors import ConfigurationError, JournalFull, PaymentRefused, Throttled
 
 _LOG: Final = logging.getLogger("tallystick.gateway")

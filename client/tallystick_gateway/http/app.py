@@ -22,7 +22,7 @@ from tallystick_gateway.errors import ApiError, UpstreamError, log_bug
 from tallystick_gateway.estimates import count_tokens_body
 from tallystick_gateway.fairness import CallSlots, ParseBudget, RateLimit
 from tallystick_gateway.http import status
-from tallystick_gateway.http.connections import CONNECTION
+from tallystick_gateway.http.connection_limits import CONNECTION
 from tallystick_gateway.http.relay import Relay
 from tallystick_gateway.http.responder import Responder
 from tallystick_gateway.json_codec import JsonLimits, dumps, parse_request, parse_response

@@ -28,8 +28,8 @@ from tallystick_gateway import limits, refusals
 from tallystick_gateway.apis.base import Summary
 from tallystick_gateway.apis.sse import EventParser
 from tallystick_gateway.apis.upstream_errors import broke_off
+from tallystick_gateway.billing.hold_journal import Used
 from tallystick_gateway.billing.holds import Charge
-from tallystick_gateway.billing.journal import Used
 from tallystick_gateway.errors import (
     ApiError,
     JournalFull,

@@ -12,7 +12,7 @@ from tallystick_core import Applied
 
 from tallystick.cli.support.formatting import counted, moment
 from tallystick.cli.support.genesis_file import read_genesis
-from tallystick.cli.support.ledger_files import files_of, history_of, origin_in_restored
+from tallystick.cli.support.membership_file_matching import files_of, history_of, origin_in_restored
 from tallystick.cli.support.output import CommandFailed, Report
 from tallystick.errors import ConfigurationError, InvalidArgument
 from tallystick.texts.members_files import GET_ONE
@@ -31,11 +31,11 @@ from tallystick_ledger.governance.restore import Restoration, check_all, parse_a
 from tallystick_ledger.ids import LedgerId
 from tallystick_ledger.limits import BLOCK_HEADER_BYTES, ENVELOPE_HEADER_BYTES
 from tallystick_ledger.proofs.checkpoints import Checkpoint
-from tallystick_ledger.proofs.notes import Note
 from tallystick_ledger.proofs.receipts import FIRST_LINE, SignedReceipt
+from tallystick_ledger.proofs.signed_notes import Note
 from tallystick_node.admin.audit import Audited, Blocks, FileBlocks, NodeBlocks, audit
 from tallystick_node.backups.files import Backup, is_backup
-from tallystick_node.backups.gaps import Signed, signed_in, split_discarded
+from tallystick_node.backups.missing_records import Signed, signed_in, split_discarded
 from tallystick_node.config import NodeConfig
 from tallystick_node.errors import NodeError
 from tallystick_node.launch import processor_count

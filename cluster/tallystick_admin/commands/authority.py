@@ -23,7 +23,7 @@ from tallystick.profile import load_profile
 from tallystick.texts.text_files import write_text
 from tallystick_admin.certificates import Nodes, authorities_in
 from tallystick_cluster import pki
-from tallystick_cluster.commands.failures import command_errors
+from tallystick_cluster.commands.error_conversion import command_errors
 from tallystick_cluster.errors import ClusterError
 from tallystick_cluster.layout import AUTHORITY_DIRECTORY
 from tallystick_ledger.codes import Code

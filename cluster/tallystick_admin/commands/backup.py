@@ -15,7 +15,7 @@ from tallystick.cli.support.output import CommandFailed, Report
 from tallystick.errors import AccessDenied, ConfigurationError, LedgerForked, TallystickError
 from tallystick_admin.backup import MIB, back_up
 from tallystick_admin.commands.audit import open_store
-from tallystick_cluster.commands.failures import reason_of
+from tallystick_cluster.commands.error_conversion import reason_of
 from tallystick_cluster.commands.progress import progress
 from tallystick_ledger.genesis import Genesis
 from tallystick_node.backups.files import CONTENTS_FILE, Backup, BackupError

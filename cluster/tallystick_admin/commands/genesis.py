@@ -17,7 +17,7 @@ from tallystick.errors import ConfigurationError, InvalidArgument
 from tallystick.errors.missing_extras import not_installed
 from tallystick.keys.keyfile import read_key_file
 from tallystick_cluster.commands.options import ReferenceDaysOption, RulesOption
-from tallystick_cluster.genesis_terms import DEFAULT_LIFETIME_S, DEFAULT_REFERENCE_DAYS, Terms
+from tallystick_cluster.genesis_parameters import DEFAULT_LIFETIME_S, DEFAULT_REFERENCE_DAYS, Terms
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.genesis import Genesis, GenesisNode
 from tallystick_ledger.governance.membership import Membership

@@ -32,7 +32,7 @@ from tallystick_admin.commands.addresses import (
 )
 from tallystick_cluster import pki
 from tallystick_cluster.agreed_membership import agreed_membership, require_proof
-from tallystick_cluster.commands.failures import command_errors
+from tallystick_cluster.commands.error_conversion import command_errors
 from tallystick_cluster.layout import AUTHORITY_DIRECTORY
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.membership import Membership

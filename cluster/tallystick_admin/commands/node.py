@@ -24,7 +24,7 @@ from tallystick_admin.commands.recover import approve, recover
 from tallystick_admin.commands.rekey import rekey
 from tallystick_admin.commands.systemd_unit import unit
 from tallystick_cluster import pki
-from tallystick_cluster.commands.failures import reason_of
+from tallystick_cluster.commands.error_conversion import reason_of
 from tallystick_cluster.commands.progress import progress
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.genesis import Genesis

@@ -17,7 +17,7 @@ from tallystick.errors import InvalidArgument
 from tallystick.errors.missing_extras import not_installed
 from tallystick.keys.keyfile import read_key_file
 from tallystick.texts.text_files import read_text, write_text
-from tallystick_cluster.commands.failures import command_errors
+from tallystick_cluster.commands.error_conversion import command_errors
 from tallystick_cluster.commands.progress import progress
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_ledger.errors import SavedTextError
@@ -37,7 +37,7 @@ from tallystick_node.errors import AlreadyInitialisedError
 from tallystick_node.peers.identity import IDENTITY_DIRECTORY
 
 if TYPE_CHECKING:
-    from tallystick_admin.catch_up import CaughtUp
+    from tallystick_admin.node_catch_up import CaughtUp
 
 RECOVERY_FILE: Final = "recovery.txt"
 
@@ -202,7 +202,7 @@ def _read(path: Path) -> SignedRecovery:
 def _catch_up(layout: ClusterLayout, raft_id: int) -> "CaughtUp":
     """Starts a local cluster's recovered node and shows its catch-up progress."""
     try:
-        from tallystick_admin.catch_up import catch_up  # noqa: PLC0415 - of another extra
+        from tallystick_admin.node_catch_up import catch_up  # noqa: PLC0415 - of another extra
     except ModuleNotFoundError as error:
         raise not_installed("A cluster on this machine", error, "cluster") from error
     with progress("copying the log") as advance:

@@ -17,7 +17,7 @@ from tallystick.errors.missing_extras import not_installed
 from tallystick.texts.text_files import write_text
 from tallystick_admin.commands.addresses import NodeAddresses
 from tallystick_admin.commands.join import make_keys, sign
-from tallystick_cluster.commands.failures import command_errors
+from tallystick_cluster.commands.error_conversion import command_errors
 from tallystick_cluster.errors import NotReadyError
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.node_status import POLL_S

@@ -24,7 +24,7 @@ from tallystick.profile import find_key
 from tallystick.texts.members_files import find_history
 from tallystick_admin.commands.audit import read_signed, roots_of
 from tallystick_admin.commands.backup import facts_of
-from tallystick_cluster.commands.failures import reason_of
+from tallystick_cluster.commands.error_conversion import reason_of
 from tallystick_cluster.commands.progress import progress
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.genesis import Genesis
@@ -34,13 +34,13 @@ from tallystick_ledger.governance.node_recovery import VALID_NS
 from tallystick_ledger.governance.restore import Restoration
 from tallystick_ledger.ids import NO_ID, PrincipalId, PublicKey
 from tallystick_ledger.proofs.checkpoints import origin_of
-from tallystick_ledger.proofs.notes import Note
+from tallystick_ledger.proofs.signed_notes import Note
 from tallystick_ledger.signing.keys import SigningKey
 from tallystick_node.admin.audit import Audited, FileBlocks, audit
 from tallystick_node.admin.key_backup import keep_of, put_back
 from tallystick_node.backups.files import Backup
 from tallystick_node.backups.final_backup import add_all, sign_for_all
-from tallystick_node.backups.gaps import Signed, missing, split_discarded
+from tallystick_node.backups.missing_records import Signed, missing, split_discarded
 from tallystick_node.backups.restore import check_directory, make_node
 from tallystick_node.config import NodeConfig
 from tallystick_node.errors import NodeError

@@ -14,7 +14,7 @@ from typing import IO, Final, NamedTuple
 
 from tallystick_core import Applied
 
-from tallystick_ledger.citations import CITING_KINDS
+from tallystick_ledger.cited_payments import CITING_KINDS
 from tallystick_ledger.encoding.block import Block
 from tallystick_ledger.encoding.envelope import Envelope
 from tallystick_ledger.ids import (

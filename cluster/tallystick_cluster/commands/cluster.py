@@ -19,16 +19,16 @@ from tallystick.errors import InvalidArgument
 from tallystick.marketplace import PLAN_FILE
 from tallystick.profile import FILE_NAME, PATH_VARIABLE, find_profile, write_profile
 from tallystick_cluster import manage
-from tallystick_cluster.commands.failures import command_errors
+from tallystick_cluster.commands.error_conversion import command_errors
 from tallystick_cluster.commands.options import ReferenceDaysOption, RulesOption
 from tallystick_cluster.commands.progress import progress
 from tallystick_cluster.errors import NodeStateError
-from tallystick_cluster.genesis_terms import DAY_NS, DEFAULT_REFERENCE_DAYS, Terms
+from tallystick_cluster.genesis_parameters import DAY_NS, DEFAULT_REFERENCE_DAYS, Terms
 from tallystick_cluster.layout import CLUSTER_FILE, ClusterLayout, create_cluster
 from tallystick_cluster.membership import add_node, remove_node, replace_node
 from tallystick_cluster.node_status import STATUS_TIMEOUT_S
-from tallystick_cluster.ports import reassign_taken_ports
-from tallystick_cluster.rolling import CATCH_UP_TIMEOUT_S, restart_nodes
+from tallystick_cluster.port_reassignment import reassign_taken_ports
+from tallystick_cluster.rolling_restart import CATCH_UP_TIMEOUT_S, restart_nodes
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.rules import NEWEST

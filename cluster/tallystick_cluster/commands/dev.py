@@ -11,13 +11,13 @@ import typer
 from tallystick.cli.support.output import CommandFailed
 from tallystick.errors import InvalidArgument
 from tallystick_cluster import manage
-from tallystick_cluster.commands.failures import reason_of
+from tallystick_cluster.commands.error_conversion import reason_of
+from tallystick_cluster.dev import demo_gateway
 from tallystick_cluster.dev import directory as place
-from tallystick_cluster.dev import serving
 from tallystick_cluster.errors import ClusterError
 from tallystick_cluster.interrupts import ended_by_signals
 from tallystick_cluster.layout import HOST, free_addresses
-from tallystick_cluster.ports import is_taken
+from tallystick_cluster.port_reassignment import is_taken
 from tallystick_gateway.price_lists import read_prices
 
 app = typer.Typer(help="Start a local development ledger with a paid model.")
@@ -103,7 +103,11 @@ def dev(
         raise InvalidArgument(
             "--upstream requires a model to sell.", advice="Pass either --model or --prices."
         )
-    sold = read_prices(prices, place.UNIT) if prices else {model or serving.MODEL: serving.PRICES}
+    sold = (
+        read_prices(prices, place.UNIT)
+        if prices
+        else {model or demo_gateway.MODEL: demo_gateway.PRICES}
+    )
     # the first model with an output price
     first = model or max(sold, key=lambda each: "output" in sold[each])
     if first not in sold:
@@ -125,9 +129,9 @@ def dev(
         with suppress(KeyboardInterrupt), ended_by_signals(), place.running(where) as there:
             listen = f"{HOST}:{port}"
             listen = listen if port and not is_taken(listen) else free_addresses(1)[0]
-            server = serving.Upstream(upstream, secret)
-            settings, demo = serving.settings_of(there, server, sold, listen)
-            asyncio.run(serving.serve(settings, demo, ready))
+            server = demo_gateway.Upstream(upstream, secret)
+            settings, demo = demo_gateway.settings_of(there, server, sold, listen)
+            asyncio.run(demo_gateway.serve(settings, demo, ready))
     except (ClusterError, OSError) as error:
         advice = "" if isinstance(error, OSError) else f"See node.log in {where / 'node-1'}."
         raise CommandFailed(f"{reason_of(error)}.", advice=advice) from error

@@ -25,7 +25,7 @@ from tallystick.profile import FILE_NAME, KEYS_DIRECTORY, write_profile
 from tallystick.texts.text_files import read_json, write_text
 from tallystick_cluster import manage
 from tallystick_cluster.layout import CLUSTER_FILE, ClusterLayout, create_cluster
-from tallystick_cluster.ports import reassign_taken_ports
+from tallystick_cluster.port_reassignment import reassign_taken_ports
 
 SHOP: Final = "shop"
 CUSTOMER: Final = "acme"

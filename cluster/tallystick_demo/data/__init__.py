@@ -7,7 +7,7 @@ r"""Loads the bundled request traces and per-client request counts that the demo
 | servegen-m-small-clients.json | weights of 43 clients, derived | alibaba/ServeGen, Apache-2.0 |
 
 NOTICE.md lists the commits, authors and modifications. The script that generates the Mooncake file
-is in `arrivals`. This script generates the other two:
+is in `request_traces`. This script generates the other two:
 
     import csv, gzip, io, json, tarfile
     from decimal import Decimal

@@ -16,13 +16,13 @@ from zoneinfo import ZoneInfo
 from tallystick import Signer, errors
 from tallystick.resources.limits import LimitOf
 from tallystick.texts.zone_tables import make
-from tallystick_demo.checks import Check, check
-from tallystick_demo.economy.acts import Act, Stage
-from tallystick_demo.economy.day import NS_PER_S
-from tallystick_demo.economy.metered import Metered
+from tallystick_demo.check_results import Check, check
+from tallystick_demo.economy.metered_payments import Metered
 from tallystick_demo.economy.participants import Registrar
-from tallystick_demo.economy.plan import Job, Way
 from tallystick_demo.economy.rate_cards import dearest_nano
+from tallystick_demo.economy.request_plan import Job, Way
+from tallystick_demo.economy.scenario_base import Act, Stage
+from tallystick_demo.economy.simulated_day import NS_PER_S
 from tallystick_demo.economy.statements import Closing
 from tallystick_ledger.records import LimitTarget, LimitWindow, Scope
 

@@ -17,11 +17,11 @@ from typing import Final
 
 from tallystick.prices import Served
 from tallystick.statements.posting import Side
-from tallystick_demo.checks import Check, check
-from tallystick_demo.economy.acts import Stage
-from tallystick_demo.economy.day import NS_PER_MS
-from tallystick_demo.economy.plan import Job, Way
+from tallystick_demo.check_results import Check, check
 from tallystick_demo.economy.rate_cards import Version
+from tallystick_demo.economy.request_plan import Job, Way
+from tallystick_demo.economy.scenario_base import Stage
+from tallystick_demo.economy.simulated_day import NS_PER_MS
 from tallystick_demo.economy.statements import Closing
 from tallystick_ledger.ids import AccountId, CardId
 from tallystick_ledger.records import Kind

@@ -17,11 +17,11 @@ from tallystick import errors
 from tallystick.prices import Served
 from tallystick.statements.posting import Side
 from tallystick_cluster.errors import DemoError
-from tallystick_demo.checks import Check, check
-from tallystick_demo.economy.acts import Act, Stage
-from tallystick_demo.economy.offers import PRICES_AT_NS
+from tallystick_demo.check_results import Check, check
+from tallystick_demo.economy.hold_payments import Billed, Requests
+from tallystick_demo.economy.model_prices import PRICES_AT_NS
 from tallystick_demo.economy.participants import Party
-from tallystick_demo.economy.requests import Billed, Requests
+from tallystick_demo.economy.scenario_base import Act, Stage
 from tallystick_demo.economy.statements import Closing
 from tallystick_ledger.records import CorrectionReason
 from tallystick_ledger.results import Cause

@@ -19,17 +19,17 @@ from tallystick import Signer, errors
 from tallystick.reading.netting_state import NettingState
 from tallystick.statements.posting import Posting, Side
 from tallystick_cluster.errors import DemoError
-from tallystick_demo.checks import Check, check
-from tallystick_demo.data.arrivals import Trace
-from tallystick_demo.economy.acts import Act, Shown, Stage
+from tallystick_demo.check_results import Check, check
+from tallystick_demo.data.request_traces import Trace
 from tallystick_demo.economy.audit import book_price, rounded
-from tallystick_demo.economy.offers import OFFERS, Offer
+from tallystick_demo.economy.model_prices import OFFERS, Offer
 from tallystick_demo.economy.participants import Party, Registrar
-from tallystick_demo.economy.plan import DAY_MS, Job
+from tallystick_demo.economy.request_plan import DAY_MS, Job
+from tallystick_demo.economy.scenario_base import Act, Shown, Stage
 from tallystick_demo.economy.statements import Closing
-from tallystick_demo.plan import NANO_PER_USD
-from tallystick_demo.population import MONEY_EXPONENT
-from tallystick_demo.proofs import usd
+from tallystick_demo.log_checks import usd
+from tallystick_demo.participants import MONEY_EXPONENT
+from tallystick_demo.request_plan import NANO_PER_USD
 from tallystick_ledger.ids import AccountId, SequenceNumber, UnitId
 from tallystick_ledger.records import CorrectionReason, Kind, PrincipalType, Scope
 from tallystick_ledger.results import Cause

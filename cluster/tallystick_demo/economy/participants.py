@@ -15,10 +15,10 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from tallystick import AsyncClient, Signer
-from tallystick_demo import population
-from tallystick_demo.economy.offers import PRICE_LISTS
-from tallystick_demo.economy.plan import Consumer, Plan
-from tallystick_demo.population import MONEY_EXPONENT, MONEY_SYMBOL, Entropy
+from tallystick_demo import participants
+from tallystick_demo.economy.model_prices import PRICE_LISTS
+from tallystick_demo.economy.request_plan import Consumer, Plan
+from tallystick_demo.participants import MONEY_EXPONENT, MONEY_SYMBOL, Entropy
 from tallystick_ledger.ids import AccountId, UnitId
 from tallystick_ledger.records import PrincipalType, Scope
 
@@ -69,7 +69,7 @@ class Cast:
         return {AccountId(self.money_unit): "bank"} | {each.money: each.name for each in parties}
 
 
-class Registrar(population.Registrar):
+class Registrar(participants.Registrar):
     async def party(
         self, name: str, unit: UnitId, scopes: Sequence[Scope], kind: PrincipalType
     ) -> Party:

@@ -13,9 +13,8 @@ from typing import Final
 
 from tallystick import AsyncClient
 from tallystick.prices import STANDARD, Card, Meter, Served, Usage
-from tallystick.prices.ledger import LedgerCard, Names, ledger_card
-from tallystick_demo.economy.day import NS_PER_S, Day
-from tallystick_demo.economy.offers import (
+from tallystick.prices.ledger_records import LedgerCard, Names, ledger_card
+from tallystick_demo.economy.model_prices import (
     MINUTES_PER_DAY,
     OFF_PEAK_MINUTE,
     PRICE_LISTS,
@@ -26,7 +25,8 @@ from tallystick_demo.economy.offers import (
     moved,
 )
 from tallystick_demo.economy.participants import Cast
-from tallystick_demo.population import MONEY_EXPONENT
+from tallystick_demo.economy.simulated_day import NS_PER_S, Day
+from tallystick_demo.participants import MONEY_EXPONENT
 from tallystick_ledger.ids import CardId, NameId
 from tallystick_ledger.records import CardTerms, NameKind
 

@@ -4,11 +4,11 @@ from typing import Final
 
 from tallystick.prices import ALWAYS
 from tallystick_demo.console import Screen, plain_table
-from tallystick_demo.data.arrivals import Trace
-from tallystick_demo.economy.figures import Figures
-from tallystick_demo.economy.offers import PRICE_LISTS, Books, models_of
-from tallystick_demo.economy.plan import Plan, Role, Way
-from tallystick_demo.proofs import usd
+from tallystick_demo.data.request_traces import Trace
+from tallystick_demo.economy.model_prices import PRICE_LISTS, Books, models_of
+from tallystick_demo.economy.report_statistics import Figures
+from tallystick_demo.economy.request_plan import Plan, Role, Way
+from tallystick_demo.log_checks import usd
 
 _PER_MILLION: Final = 1_000_000_000  # nano-USD per USD
 _TITLE: Final = "Tallystick: a day of a token economy on three nodes"

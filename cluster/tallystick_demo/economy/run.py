@@ -18,32 +18,32 @@ from tallystick.profile import KEYS_DIRECTORY
 from tallystick_cluster.interrupts import run_interruptible
 from tallystick_cluster.layout import ClusterLayout, create_cluster
 from tallystick_demo import options as place
-from tallystick_demo.checks import Check, check
+from tallystick_demo.check_results import Check, check
 from tallystick_demo.console import Screen
 from tallystick_demo.data import load_weights
-from tallystick_demo.data.arrivals import Trace, load_arrivals
-from tallystick_demo.economy.acts import Act, Stage
+from tallystick_demo.data.request_traces import Trace, load_arrivals
 from tallystick_demo.economy.agents import Agents
 from tallystick_demo.economy.audit import check_prices
+from tallystick_demo.economy.balance_checks import check_books
 from tallystick_demo.economy.corrections import Corrections
-from tallystick_demo.economy.day import NS_PER_S, wait_until
-from tallystick_demo.economy.figures import Figures, consumers_of, models_of, providers_of
-from tallystick_demo.economy.metered import Metered
+from tallystick_demo.economy.hold_payments import Requests
+from tallystick_demo.economy.metered_payments import Metered
+from tallystick_demo.economy.model_prices import Books
 from tallystick_demo.economy.netting import Netting
-from tallystick_demo.economy.offers import Books
 from tallystick_demo.economy.participants import Cast, pay_in, register
-from tallystick_demo.economy.plan import Plan, make_plan
 from tallystick_demo.economy.rate_cards import Tariffs, dearest_nano, set_times
 from tallystick_demo.economy.report import introduce, show_prices
-from tallystick_demo.economy.requests import Requests
+from tallystick_demo.economy.report_statistics import Figures, consumers_of, models_of, providers_of
+from tallystick_demo.economy.request_plan import Plan, make_plan
+from tallystick_demo.economy.scenario_base import Act, Stage
+from tallystick_demo.economy.simulated_day import NS_PER_S, wait_until
 from tallystick_demo.economy.statements import Closing, read_books
 from tallystick_demo.economy.subsidies import Subsidies
-from tallystick_demo.economy.sums import check_books
 from tallystick_demo.economy.vouchers import Vouchers
+from tallystick_demo.log_checks import ReportedState
 from tallystick_demo.nodes import agreed, first_failure, led, nodes_stopped, timed
-from tallystick_demo.plan import NANO_PER_USD
-from tallystick_demo.population import MONEY_EXPONENT, MONEY_SYMBOL
-from tallystick_demo.proofs import ReportedState
+from tallystick_demo.participants import MONEY_EXPONENT, MONEY_SYMBOL
+from tallystick_demo.request_plan import NANO_PER_USD
 
 NODES: Final = 3
 

@@ -10,9 +10,9 @@ from typing import Final
 
 from tallystick import Client
 from tallystick.statements.posting import Posting
-from tallystick.statements.projection import Projection
+from tallystick.statements.projection_sync import compare
+from tallystick.statements.sqlite_projection import Projection
 from tallystick.statements.statement import Statement
-from tallystick.statements.sync import compare
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_demo.economy.participants import Cast
 from tallystick_ledger.ids import AccountId

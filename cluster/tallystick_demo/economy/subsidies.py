@@ -14,14 +14,14 @@ from typing import Final
 
 from tallystick import errors
 from tallystick.statements.posting import Posting, Side
-from tallystick_demo.checks import Check, check
-from tallystick_demo.economy.acts import Act, Shown, Stage
+from tallystick_demo.check_results import Check, check
 from tallystick_demo.economy.audit import NOBODY
 from tallystick_demo.economy.participants import Party, Registrar
-from tallystick_demo.economy.plan import Role
+from tallystick_demo.economy.request_plan import Role
+from tallystick_demo.economy.scenario_base import Act, Shown, Stage
 from tallystick_demo.economy.statements import Closing
-from tallystick_demo.plan import NANO_PER_USD
-from tallystick_demo.proofs import usd
+from tallystick_demo.log_checks import usd
+from tallystick_demo.request_plan import NANO_PER_USD
 from tallystick_ledger.ids import AccountId, GrantId
 from tallystick_ledger.records import PrincipalType
 from tallystick_ledger.results import Cause

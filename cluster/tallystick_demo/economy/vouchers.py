@@ -19,11 +19,11 @@ from tallystick.off_ledger.vouchers import NO_COMMITMENT, Voucher, commitment_to
 from tallystick.reading.history import HistoryFilter
 from tallystick.resources.channels import Channel
 from tallystick.statements.posting import Side
-from tallystick_demo.checks import Check, check
-from tallystick_demo.economy.acts import Act, Stage
+from tallystick_demo.check_results import Check, check
 from tallystick_demo.economy.audit import Charged, book_price, rounded
 from tallystick_demo.economy.participants import Registrar
-from tallystick_demo.economy.plan import DAY_MS, Job, Way
+from tallystick_demo.economy.request_plan import DAY_MS, Job, Way
+from tallystick_demo.economy.scenario_base import Act, Stage
 from tallystick_demo.economy.statements import Closing
 from tallystick_ledger.ids import ChannelId
 from tallystick_ledger.records import Kind

@@ -898,9 +898,15 @@ pub mod signed_by {
     pub const REPRICE: Scopes = Scopes::of(&[Scope::Owner, Scope::Meter]);
     pub const DELEGATE: Scopes = Scopes::of(&[Scope::Owner, Scope::Spend]);
     pub const KILL: Scopes = Scopes::of(&[Scope::Owner, Scope::Spend]);
+    pub const LIST: Scopes = Scopes::of(&[Scope::Owner]);
+    pub const CAPTURE: Scopes = Scopes::of(&[Scope::Owner, Scope::Meter]);
+    pub const EXTEND_WITHOUT_A_MANDATE: Scopes = Scopes::of(&[Scope::Owner, Scope::Spend]);
+    pub const EXTEND_UNDER_A_MANDATE: Scopes = Scopes::of(&[Scope::Owner, Scope::Meter]);
+    pub const RELEASE: Scopes = Scopes::of(&[Scope::Owner, Scope::Meter]);
+    pub const RESERVE_WITHOUT_A_MANDATE: Scopes = Scopes::of(&[Scope::Owner, Scope::Spend]);
+    pub const RESERVE_UNDER_A_MANDATE: Scopes = Scopes::of(&[Scope::Owner, Scope::Meter]);
     pub const LIMIT_OF_TARGET_KEY: Scopes = Scopes::of(&[Scope::Owner, Scope::Spend]);
     pub const LIMIT_OF_OTHER_TARGETS: Scopes = Scopes::of(&[Scope::Owner]);
-    pub const LIST: Scopes = Scopes::of(&[Scope::Owner]);
     pub const MANDATE: Scopes = Scopes::of(&[Scope::Owner]);
     pub const MANDATE_END: Scopes = Scopes::of(&[Scope::Owner]);
     pub const AUTHORITY: Scopes = Scopes::of(&[Scope::Operate]);
@@ -909,12 +915,6 @@ pub mod signed_by {
     pub const QUORUM: Scopes = Scopes::of(&[Scope::Operate]);
     pub const METER_WITHOUT_A_MANDATE: Scopes = Scopes::of(&[Scope::Owner, Scope::Spend]);
     pub const METER_UNDER_A_MANDATE: Scopes = Scopes::of(&[Scope::Owner, Scope::Meter]);
-    pub const CAPTURE: Scopes = Scopes::of(&[Scope::Owner, Scope::Meter]);
-    pub const EXTEND_WITHOUT_A_MANDATE: Scopes = Scopes::of(&[Scope::Owner, Scope::Spend]);
-    pub const EXTEND_UNDER_A_MANDATE: Scopes = Scopes::of(&[Scope::Owner, Scope::Meter]);
-    pub const RELEASE: Scopes = Scopes::of(&[Scope::Owner, Scope::Meter]);
-    pub const RESERVE_WITHOUT_A_MANDATE: Scopes = Scopes::of(&[Scope::Owner, Scope::Spend]);
-    pub const RESERVE_UNDER_A_MANDATE: Scopes = Scopes::of(&[Scope::Owner, Scope::Meter]);
     pub const BURN: Scopes = Scopes::of(&[Scope::Owner]);
     pub const ISSUE: Scopes = Scopes::of(&[Scope::Owner]);
     pub const TRANSFER: Scopes = Scopes::of(&[Scope::Owner, Scope::Spend]);
@@ -967,8 +967,8 @@ pub mod signed_by {
     pub const RELATION: Scopes = Scopes::of(&[Scope::Owner]);
     pub const SUSPEND: Scopes = Scopes::of(&[Scope::Operate]);
     pub const TICK: Scopes = Scopes::of(&[Scope::Node]);
+    pub const ZONE: Scopes = Scopes::of(&[Scope::Operate]);
     pub const CREDIT_LIMIT: Scopes = Scopes::of(&[Scope::Owner]);
     pub const UNIT: Scopes = Scopes::of(&[Scope::Operate, Scope::Register]);
     pub const UPGRADE: Scopes = Scopes::of(&[Scope::Operate]);
-    pub const ZONE: Scopes = Scopes::of(&[Scope::Operate]);
 }

@@ -8,8 +8,8 @@ use super::{numbers::*, Id16};
 pub fn accounts_of(record: RecordView<'_>) -> [Option<Id16>; 2] {
     match record.kind() {
         kind::CHANNEL => [Some(record.id16(8)), Some(record.id16(24))],
-        kind::METER => [Some(record.id16(8)), Some(record.id16(24))],
         kind::RESERVE => [Some(record.id16(8)), Some(record.id16(24))],
+        kind::METER => [Some(record.id16(8)), Some(record.id16(24))],
         kind::BURN => [Some(record.id16(8)), Some(record.id16(24))],
         kind::ISSUE => [Some(record.id16(8)), Some(record.id16(24))],
         kind::TRANSFER => [Some(record.id16(8)), Some(record.id16(24))],
@@ -35,13 +35,13 @@ pub fn history_tag(record_kind: u16) -> u8 {
         kind::DISPUTE_ANSWER => 38,
         kind::REFUND => 36,
         kind::REPRICE => 39,
-        kind::MANDATE => 16,
-        kind::MANDATE_END => 17,
-        kind::METER => 15,
         kind::CAPTURE => 7,
         kind::EXTEND => 6,
         kind::RELEASE => 8,
         kind::RESERVE => 5,
+        kind::MANDATE => 16,
+        kind::MANDATE_END => 17,
+        kind::METER => 15,
         kind::BURN => 13,
         kind::ISSUE => 3,
         kind::TRANSFER => 4,
@@ -375,6 +375,151 @@ impl Head for Kill {
     }
 }
 
+/// Creates an immutable set of ids for use in grants.
+#[derive(Debug, Clone, Copy)]
+pub struct List {
+    pub count: u16,
+}
+
+impl Head for List {
+    const FLAGS: u16 = 0;
+    const GROUP: Group = Group::Registry;
+
+    #[inline]
+    fn of(record: RecordView<'_>) -> Self {
+        Self {
+            count: record.u16(6),
+        }
+    }
+
+    #[inline]
+    fn is_reserved_zero(record: RecordView<'_>) -> bool {
+        record.is_zero(8, 80) && (record.cont_count() > 0 || record.is_zero(80, 112))
+    }
+}
+
+/// Charges a hold up to a cumulative total of `amount`.
+#[derive(Debug, Clone, Copy)]
+pub struct Capture {
+    pub source: Option<CaptureSource>,
+    pub hold: Id16,
+    pub amount: u128,
+    pub delivered: u64,
+    pub occurred_at_ns: u64,
+    pub destination: [u8; 32],
+}
+
+impl Head for Capture {
+    const FLAGS: u16 = 2;
+    const GROUP: Group = Group::Metering;
+
+    #[inline]
+    fn of(record: RecordView<'_>) -> Self {
+        Self {
+            source: CaptureSource::from_number(record.u16(6)),
+            hold: record.id16(8),
+            amount: record.u128(24),
+            delivered: record.u64(40),
+            occurred_at_ns: record.u64(72),
+            destination: *record.array(80),
+        }
+    }
+
+    #[inline]
+    fn is_reserved_zero(record: RecordView<'_>) -> bool {
+        record.is_zero(48, 72)
+    }
+}
+
+/// Increases a hold's maximum, postpones its expiry, or both.
+#[derive(Debug, Clone, Copy)]
+pub struct Extend {
+    pub hold: Id16,
+    pub additional: u128,
+    pub expires_at_ns: u64,
+}
+
+impl Head for Extend {
+    const FLAGS: u16 = 32;
+    const GROUP: Group = Group::Metering;
+
+    #[inline]
+    fn of(record: RecordView<'_>) -> Self {
+        Self {
+            hold: record.id16(8),
+            additional: record.u128(24),
+            expires_at_ns: record.u64(72),
+        }
+    }
+
+    #[inline]
+    fn is_reserved_zero(record: RecordView<'_>) -> bool {
+        record.is_zero(6, 8)
+            && record.is_zero(40, 72)
+            && (record.cont_count() > 0 || record.is_zero(80, 112))
+    }
+}
+
+/// Closes a hold and releases its uncaptured funds.
+#[derive(Debug, Clone, Copy)]
+pub struct Release {
+    pub reason: u16,
+    pub hold: Id16,
+}
+
+impl Head for Release {
+    const FLAGS: u16 = 0;
+    const GROUP: Group = Group::Metering;
+
+    #[inline]
+    fn of(record: RecordView<'_>) -> Self {
+        Self {
+            reason: record.u16(6),
+            hold: record.id16(8),
+        }
+    }
+
+    #[inline]
+    fn is_reserved_zero(record: RecordView<'_>) -> bool {
+        record.is_zero(24, 80) && (record.cont_count() > 0 || record.is_zero(80, 112))
+    }
+}
+
+/// Creates a hold, which reserves funds for a payee until it expires.
+#[derive(Debug, Clone, Copy)]
+pub struct Reserve {
+    pub mode: Option<ReserveMode>,
+    pub payer_account: Id16,
+    pub payee_account: Id16,
+    pub maximum: u128,
+    pub reference: u128,
+    pub expires_at_ns: u64,
+    pub destination: [u8; 32],
+}
+
+impl Head for Reserve {
+    const FLAGS: u16 = 33;
+    const GROUP: Group = Group::Metering;
+
+    #[inline]
+    fn of(record: RecordView<'_>) -> Self {
+        Self {
+            mode: ReserveMode::from_number(record.u16(6)),
+            payer_account: record.id16(8),
+            payee_account: record.id16(24),
+            maximum: record.u128(40),
+            reference: record.u128(56),
+            expires_at_ns: record.u64(72),
+            destination: *record.array(80),
+        }
+    }
+
+    #[inline]
+    fn is_reserved_zero(_: RecordView<'_>) -> bool {
+        true
+    }
+}
+
 /// Sets or removes a spending limit.
 #[derive(Debug, Clone, Copy)]
 pub struct Limit {
@@ -407,29 +552,6 @@ impl Head for Limit {
     #[inline]
     fn is_reserved_zero(record: RecordView<'_>) -> bool {
         record.is_zero(56, 72) && record.is_zero(73, 80)
-    }
-}
-
-/// Creates an immutable set of ids for use in grants.
-#[derive(Debug, Clone, Copy)]
-pub struct List {
-    pub count: u16,
-}
-
-impl Head for List {
-    const FLAGS: u16 = 0;
-    const GROUP: Group = Group::Registry;
-
-    #[inline]
-    fn of(record: RecordView<'_>) -> Self {
-        Self {
-            count: record.u16(6),
-        }
-    }
-
-    #[inline]
-    fn is_reserved_zero(record: RecordView<'_>) -> bool {
-        record.is_zero(8, 80) && (record.cont_count() > 0 || record.is_zero(80, 112))
     }
 }
 
@@ -625,128 +747,6 @@ impl Head for Meter {
     #[inline]
     fn is_reserved_zero(record: RecordView<'_>) -> bool {
         record.cont_count() > 0 || record.is_zero(80, 112)
-    }
-}
-
-/// Charges a hold up to a cumulative total of `amount`.
-#[derive(Debug, Clone, Copy)]
-pub struct Capture {
-    pub source: Option<CaptureSource>,
-    pub hold: Id16,
-    pub amount: u128,
-    pub delivered: u64,
-    pub occurred_at_ns: u64,
-    pub destination: [u8; 32],
-}
-
-impl Head for Capture {
-    const FLAGS: u16 = 2;
-    const GROUP: Group = Group::Metering;
-
-    #[inline]
-    fn of(record: RecordView<'_>) -> Self {
-        Self {
-            source: CaptureSource::from_number(record.u16(6)),
-            hold: record.id16(8),
-            amount: record.u128(24),
-            delivered: record.u64(40),
-            occurred_at_ns: record.u64(72),
-            destination: *record.array(80),
-        }
-    }
-
-    #[inline]
-    fn is_reserved_zero(record: RecordView<'_>) -> bool {
-        record.is_zero(48, 72)
-    }
-}
-
-/// Increases a hold's maximum, postpones its expiry, or both.
-#[derive(Debug, Clone, Copy)]
-pub struct Extend {
-    pub hold: Id16,
-    pub additional: u128,
-    pub expires_at_ns: u64,
-}
-
-impl Head for Extend {
-    const FLAGS: u16 = 32;
-    const GROUP: Group = Group::Metering;
-
-    #[inline]
-    fn of(record: RecordView<'_>) -> Self {
-        Self {
-            hold: record.id16(8),
-            additional: record.u128(24),
-            expires_at_ns: record.u64(72),
-        }
-    }
-
-    #[inline]
-    fn is_reserved_zero(record: RecordView<'_>) -> bool {
-        record.is_zero(6, 8)
-            && record.is_zero(40, 72)
-            && (record.cont_count() > 0 || record.is_zero(80, 112))
-    }
-}
-
-/// Closes a hold and releases its uncaptured funds.
-#[derive(Debug, Clone, Copy)]
-pub struct Release {
-    pub reason: u16,
-    pub hold: Id16,
-}
-
-impl Head for Release {
-    const FLAGS: u16 = 0;
-    const GROUP: Group = Group::Metering;
-
-    #[inline]
-    fn of(record: RecordView<'_>) -> Self {
-        Self {
-            reason: record.u16(6),
-            hold: record.id16(8),
-        }
-    }
-
-    #[inline]
-    fn is_reserved_zero(record: RecordView<'_>) -> bool {
-        record.is_zero(24, 80) && (record.cont_count() > 0 || record.is_zero(80, 112))
-    }
-}
-
-/// Creates a hold, which reserves funds for a payee until it expires.
-#[derive(Debug, Clone, Copy)]
-pub struct Reserve {
-    pub mode: Option<ReserveMode>,
-    pub payer_account: Id16,
-    pub payee_account: Id16,
-    pub maximum: u128,
-    pub reference: u128,
-    pub expires_at_ns: u64,
-    pub destination: [u8; 32],
-}
-
-impl Head for Reserve {
-    const FLAGS: u16 = 33;
-    const GROUP: Group = Group::Metering;
-
-    #[inline]
-    fn of(record: RecordView<'_>) -> Self {
-        Self {
-            mode: ReserveMode::from_number(record.u16(6)),
-            payer_account: record.id16(8),
-            payee_account: record.id16(24),
-            maximum: record.u128(40),
-            reference: record.u128(56),
-            expires_at_ns: record.u64(72),
-            destination: *record.array(80),
-        }
-    }
-
-    #[inline]
-    fn is_reserved_zero(_: RecordView<'_>) -> bool {
-        true
     }
 }
 
@@ -1376,6 +1376,39 @@ impl Head for Tick {
     }
 }
 
+/// Publishes or replaces a time zone's table of UTC offsets.
+#[derive(Debug, Clone, Copy)]
+pub struct Zone {
+    pub transition_count: u16,
+    pub name: [u8; 32],
+    pub from_ns: u64,
+    pub horizon_ns: u64,
+    pub version: u32,
+    pub first_offset: u32,
+}
+
+impl Head for Zone {
+    const FLAGS: u16 = 0;
+    const GROUP: Group = Group::Limits;
+
+    #[inline]
+    fn of(record: RecordView<'_>) -> Self {
+        Self {
+            transition_count: record.u16(6),
+            name: *record.array(8),
+            from_ns: record.u64(40),
+            horizon_ns: record.u64(48),
+            version: record.u32(56),
+            first_offset: record.u32(60),
+        }
+    }
+
+    #[inline]
+    fn is_reserved_zero(record: RecordView<'_>) -> bool {
+        record.is_zero(64, 80) && (record.cont_count() > 0 || record.is_zero(80, 112))
+    }
+}
+
 /// Sets how far below zero an account may go.
 #[derive(Debug, Clone, Copy)]
 pub struct CreditLimit {
@@ -1456,38 +1489,5 @@ impl Head for Upgrade {
     #[inline]
     fn is_reserved_zero(record: RecordView<'_>) -> bool {
         record.is_zero(8, 80) && (record.cont_count() > 0 || record.is_zero(80, 112))
-    }
-}
-
-/// Publishes or replaces a time zone's table of UTC offsets.
-#[derive(Debug, Clone, Copy)]
-pub struct Zone {
-    pub transition_count: u16,
-    pub name: [u8; 32],
-    pub from_ns: u64,
-    pub horizon_ns: u64,
-    pub version: u32,
-    pub first_offset: u32,
-}
-
-impl Head for Zone {
-    const FLAGS: u16 = 0;
-    const GROUP: Group = Group::Limits;
-
-    #[inline]
-    fn of(record: RecordView<'_>) -> Self {
-        Self {
-            transition_count: record.u16(6),
-            name: *record.array(8),
-            from_ns: record.u64(40),
-            horizon_ns: record.u64(48),
-            version: record.u32(56),
-            first_offset: record.u32(60),
-        }
-    }
-
-    #[inline]
-    fn is_reserved_zero(record: RecordView<'_>) -> bool {
-        record.is_zero(64, 80) && (record.cont_count() > 0 || record.is_zero(80, 112))
     }
 }

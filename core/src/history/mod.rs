@@ -8,7 +8,7 @@
 //!
 //! | file | contents |
 //! |---|---|
-//! | `tag` | the record kind and status bits of a posting |
+//! | `posting_tag` | the record kind and status bits of a posting |
 //! | `chunk` | collected postings that are not packed yet |
 //! | `page`, `pack` | the page format and its encoder |
 //! | `merge` | merging runs |
@@ -20,10 +20,10 @@ mod extract;
 mod merge;
 mod pack;
 mod page;
+pub mod posting_tag;
 #[cfg(feature = "python")]
 mod python;
 mod search;
-pub mod tag;
 #[cfg(test)]
 mod tests;
 

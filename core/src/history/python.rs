@@ -251,7 +251,7 @@ fn py_extract_conts<'py>(
 
 #[pyfunction]
 fn history_tag_of_kind(kind: u16) -> u8 {
-    super::tag::of_kind(kind)
+    super::posting_tag::of_kind(kind)
 }
 
 pub fn register(m: &Bound<'_, PyModule>) -> PyResult<()> {

@@ -5,7 +5,7 @@
 //! posting is found twice, even if a chunk moves to another source during the search.
 
 use super::page::{PageError, PageView};
-use super::tag;
+use super::posting_tag;
 use crate::format::Id16;
 
 /// A filter that selects postings by tag and sequence number.
@@ -99,7 +99,7 @@ impl Search {
     /// Adds a posting to the results if it matches and the limit is not reached.
     #[inline]
     pub fn add(&mut self, sequence: u64, tag: u8) {
-        debug_assert_ne!(tag & (tag::KIND_MASK | tag::SWEPT), 0);
+        debug_assert_ne!(tag & (posting_tag::KIND_MASK | posting_tag::SWEPT), 0);
         let is_within = self.low <= sequence && sequence < self.high;
         if is_within && !self.is_full() && self.accept.accepts(sequence, tag) {
             self.sequences.push(sequence);

@@ -34,6 +34,6 @@ pub use read::rate_cards::CardList;
 pub use read::rows::{List, Page, Sight};
 pub use rows::Slot;
 pub use rules::apply::{Applied, BlockError, EnvelopeOutcome};
-pub use rules::citation::{cited_sequences, extra_work};
+pub use rules::cited_payment::{cited_sequences, extra_work};
 pub use rules::kernel::Kernel;
 pub use rules::voucher_batch::{CheckedVouchers, VoucherBatch};

@@ -1,12 +1,12 @@
 //! Leaf and node hashing for RFC 6962 Merkle trees.
 //!
 //! All leaves of a tree have the same size, so the padded SHA-256 blocks are prepared once and only
-//! the data is replaced. Leaves are hashed in parallel groups (`lanes.rs`). All blocks of a group
-//! are written before any is compressed, which avoids store-forwarding stalls.
+//! the data is replaced. Leaves are hashed in parallel groups (`multi_buffer_sha256.rs`). All
+//! blocks of a group are written before any is compressed, which avoids store-forwarding stalls.
 
 use sha2::{Digest, Sha256};
 
-use super::lanes::{Block, Hasher, BLOCK_BYTES, LANES};
+use super::multi_buffer_sha256::{Block, Hasher, BLOCK_BYTES, LANES};
 use crate::format::{sha256, Hash32};
 
 const LEAF_PREFIX: &[u8] = &[0];

@@ -11,19 +11,19 @@
 mod frontier;
 mod hash;
 mod inclusion_proof;
-mod lanes;
+mod incremental_tree;
+mod multi_buffer_sha256;
 #[cfg(feature = "python")]
 mod python;
-mod stack;
 #[cfg(test)]
 mod tests;
 
 pub use frontier::{Frontier, Subtree};
 pub use hash::{empty_root, leaf_hash, leaf_hashes, node_hash, unprefixed_hashes};
 pub use inclusion_proof::{inclusion_paths, verify_inclusion};
+pub use incremental_tree::LeafStack;
 #[cfg(feature = "python")]
 pub use python::register;
-pub use stack::LeafStack;
 
 use crate::format::Hash32;
 use crate::threads::run_tasks;
@@ -34,7 +34,7 @@ const SUBTREE_LEAVES: usize = 1_024;
 
 /// Returns how many leaves this CPU hashes in parallel, or 1 if serial is faster.
 pub fn lanes() -> usize {
-    lanes::Hasher::fastest().width()
+    multi_buffer_sha256::Hasher::fastest().width()
 }
 
 /// Returns the Merkle root of `data`, split into leaves of `leaf_bytes` each.

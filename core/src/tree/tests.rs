@@ -1,7 +1,7 @@
 use proptest::prelude::*;
 
 use super::hash::Padded;
-use super::lanes::{Hasher, LANES};
+use super::multi_buffer_sha256::{Hasher, LANES};
 use super::*;
 use crate::format::{sha256, Hash32};
 

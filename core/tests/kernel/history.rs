@@ -3,7 +3,7 @@
 use tallystick_core::format::limits::RECORD_BYTES;
 use tallystick_core::format::{kind, Code, Id16};
 use tallystick_core::history::{
-    cut_conts, cut_records, tag, Accept, ExtractError, Search, EXTRACTED_RECORD_BYTES,
+    cut_conts, cut_records, posting_tag, Accept, ExtractError, Search, EXTRACTED_RECORD_BYTES,
 };
 
 use crate::ledger::*;
@@ -92,7 +92,7 @@ fn a_refused_record_is_in_no_history_but_its_signers() {
         ledger.code(&bob.key, capture(&hold, 101)),
         Code::CaptureExceedsHold
     );
-    let refused = tag::REFUSED;
+    let refused = posting_tag::REFUSED;
     assert_eq!(
         history(&ledger, &alice.account),
         [
@@ -119,7 +119,7 @@ fn an_aborted_envelope_leaves_its_refusals_alone() {
         transfer(&alice.account, &bob.account, 5),
     ];
     ledger.atomic_codes(&alice.key, &records);
-    let refused = 4 | tag::REFUSED;
+    let refused = 4 | posting_tag::REFUSED;
     let expected = [
         (first + 1, refused),
         (first + 2, refused),
@@ -154,7 +154,11 @@ fn an_expiry_is_in_both_histories_at_the_record_before_which_it_was_swept() {
             .collect();
         assert_eq!(
             behind,
-            [(at, tag::SWEPT), (at + 1, 5), (at + 2, 4 | tag::SWEPT)]
+            [
+                (at, posting_tag::SWEPT),
+                (at + 1, 5),
+                (at + 2, 4 | posting_tag::SWEPT)
+            ]
         );
     }
     assert_eq!(history(&ledger, &carol.account).last(), Some(&(at, 3)));
@@ -180,7 +184,7 @@ fn resent_unknown_and_late_envelopes() {
         Code::UnknownKey,
     ];
     assert_eq!(codes(&applied), expected);
-    let refused = 4 | tag::REFUSED;
+    let refused = 4 | posting_tag::REFUSED;
     let of_alice = [(first, 4), (first + 2, refused), (first + 3, refused)];
     assert_eq!(history(&ledger, &alice.account), of_alice);
     assert_eq!(history(&ledger, &bob.account), [(first, 4)]);
@@ -282,7 +286,7 @@ fn records_are_cut_out_of_a_block() {
         cut_records(b"", &[1]),
         Err(ExtractError::NoBlock(_))
     ));
-    assert_eq!(tag::of_kind(kind::TICK), 63);
+    assert_eq!(posting_tag::of_kind(kind::TICK), 63);
 }
 
 #[test]
@@ -331,8 +335,8 @@ fn channels_are_in_the_history_of_both_sides() {
     ledger.wait(2 * SECOND_NS);
     ledger.ok(&node, tick());
     let both: Vec<(u64, u8)> = (first..).zip([5, 6, 9, 11, 11, 10, 12]).collect();
-    let swept = (first + 8, tag::SWEPT);
-    let refused = (first + 7, 10 | tag::REFUSED);
+    let swept = (first + 8, posting_tag::SWEPT);
+    let refused = (first + 7, 10 | posting_tag::REFUSED);
     let of_alice = [&both[..], &[refused, swept]].concat();
     assert_eq!(history(&ledger, &alice.account), of_alice);
     let of_bob = [&both[..], &[swept]].concat();

@@ -15,7 +15,7 @@ from difflib import SequenceMatcher
 from types import NoneType
 from typing import Any, Final, get_args
 
-from tallystick_ledger.config.documents import did_you_mean, toml_error
+from tallystick_ledger.config.toml_json_parsing import did_you_mean, toml_error
 
 ErrorAt = Callable[[str, Sequence[str | int], str], Exception]
 

@@ -6,7 +6,7 @@ byte-order mark, UTF-16 encoding, Windows line endings, trailing spaces or a cod
 give the cause and the position.
 
 All user-supplied files are read this way: profiles, settings, keys, plans, price catalogs and
-receipts. `documents` parses TOML and JSON on top of it.
+receipts. `toml_json_parsing` parses TOML and JSON on top of it.
 """
 
 import codecs

@@ -14,8 +14,8 @@ from dataclasses import dataclass
 from typing import Final, Self
 
 from tallystick_ledger import limits, native
-from tallystick_ledger.encoding import cont
-from tallystick_ledger.encoding.layout import Layout, bytes_at, id_at, u16_at, u32_at, u64_at
+from tallystick_ledger.encoding import continuation_records
+from tallystick_ledger.encoding.binary_layout import Layout, bytes_at, id_at, u16_at, u32_at, u64_at
 from tallystick_ledger.errors import FieldError, MalformedError
 from tallystick_ledger.ids import (
     EnvelopeId,
@@ -240,7 +240,9 @@ class Envelope:
         """
         for head in self.heads():
             conts = head.data[limits.RECORD_BYTES :]
-            if conts and head.data[slice(*CONT_HASH_RANGE)] != cont.cont_hash(conts):
+            if conts and head.data[slice(*CONT_HASH_RANGE)] != continuation_records.cont_hash(
+                conts
+            ):
                 raise MalformedError(
                     f"the hash in record {head.index} does not match its CONT records"
                 )
@@ -255,7 +257,7 @@ def _check_group(index: int, kind: int, data: memoryview) -> None:
         raise MalformedError(f"the nonce of record {index} is all zero")
     conts = data[limits.RECORD_BYTES :]
     for start in range(0, len(conts), limits.RECORD_BYTES):
-        cont.check(conts[start : start + limits.RECORD_BYTES])
+        continuation_records.check(conts[start : start + limits.RECORD_BYTES])
 
 
 def split_envelopes(data: bytes | memoryview) -> list[Envelope]:

@@ -25,15 +25,15 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Final, Self
 
-from tallystick_ledger.config.documents import parse_json
+from tallystick_ledger.config.toml_json_parsing import parse_json
 from tallystick_ledger.errors import LedgerError, ProofError
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.ids import LedgerId, SequenceNumber
 from tallystick_ledger.proofs import checkpoints
 from tallystick_ledger.proofs.checkpoints import Checkpoint, Endorsement
-from tallystick_ledger.proofs.notes import Note, to_base64
 from tallystick_ledger.proofs.receipts import SignedReceipt
+from tallystick_ledger.proofs.signed_notes import Note, to_base64
 from tallystick_ledger.records import Authority, AuthorityOperation, Members, Raw, Record, decode
 from tallystick_ledger.results import Result
 

@@ -34,7 +34,7 @@ from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.ids import PublicKey, require_length, require_uint
 from tallystick_ledger.proofs.checkpoints import log_key, origin_of
-from tallystick_ledger.proofs.notes import KeyType, Note, NoteKey, to_base64
+from tallystick_ledger.proofs.signed_notes import KeyType, Note, NoteKey, to_base64
 from tallystick_ledger.signing.keys import SigningKey
 
 FIRST_LINE: Final = "tallystick/restored/v1"
@@ -203,8 +203,6 @@ def hash_of(note: Note) -> bytes:
 def lineage(ledger_id: bytes, notes: Sequence[Note]) -> bytes:
     """Returns an id that changes with each restore from backup. Before the first restore, it is the
     ledger id.
-
-    It is the ledger's id until there is one.
     """
     return hashlib.sha256(ledger_id + hash_of(notes[-1])).digest() if notes else ledger_id
 

@@ -27,7 +27,7 @@ from tallystick_ledger.genesis import Genesis, GenesisNode
 from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.ids import require_length, require_uint
 from tallystick_ledger.proofs.merkle import EMPTY_ROOT
-from tallystick_ledger.proofs.notes import KeyType, Note, NoteKey, to_base64
+from tallystick_ledger.proofs.signed_notes import KeyType, Note, NoteKey, to_base64
 from tallystick_ledger.signing.keys import SigningKey
 
 _LINES: Final = 3

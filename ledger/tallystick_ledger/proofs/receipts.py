@@ -20,7 +20,7 @@ from dataclasses import dataclass, replace
 from typing import Final, Self
 
 from tallystick_ledger import limits
-from tallystick_ledger.encoding import cont
+from tallystick_ledger.encoding import continuation_records
 from tallystick_ledger.encoding.envelope import SIGNATURE_DOMAIN, Header
 from tallystick_ledger.errors import FieldError, LedgerError, ProofError
 from tallystick_ledger.genesis import Genesis
@@ -29,7 +29,7 @@ from tallystick_ledger.ids import SequenceNumber, TimestampNs
 from tallystick_ledger.proofs import checkpoints, merkle
 from tallystick_ledger.proofs.checkpoints import Endorsement
 from tallystick_ledger.proofs.leaf import Leaf
-from tallystick_ledger.proofs.notes import Note, to_base64
+from tallystick_ledger.proofs.signed_notes import Note, to_base64
 from tallystick_ledger.records.base import CONT_HASH_RANGE
 from tallystick_ledger.records.kinds import Kind
 from tallystick_ledger.results import Effect, Result
@@ -253,7 +253,7 @@ class SignedReceipt:
             raise ProofError("the receipt is for a CONT record instead of its head record")
         if int.from_bytes(head[4:6], "little") * limits.RECORD_BYTES != len(conts):
             raise ProofError("the receipt's CONT records do not match the record's CONT count")
-        if conts and head[slice(*CONT_HASH_RANGE)] != cont.cont_hash(conts):
+        if conts and head[slice(*CONT_HASH_RANGE)] != continuation_records.cont_hash(conts):
             raise ProofError("the receipt's CONT records do not match the hash in the record")
 
     def _check_outcome(self) -> None:

@@ -9,7 +9,7 @@ from typing import Final
 
 from tallystick_ledger import limits, rules
 from tallystick_ledger.codes import Code
-from tallystick_ledger.encoding.layout import BytesLike
+from tallystick_ledger.encoding.binary_layout import BytesLike
 from tallystick_ledger.errors import FieldError, RecordError
 from tallystick_ledger.records.base import HEAD, Record
 from tallystick_ledger.records.channel import Channel, ChannelClose, TopUp, Voucher
@@ -18,6 +18,16 @@ from tallystick_ledger.records.correction import Dispute, DisputeAnswer, Refund,
 from tallystick_ledger.records.delegation import Delegate, Kill
 from tallystick_ledger.records.destination import Destination, ReturnReason
 from tallystick_ledger.records.exchange import Exchange, SignedExchange
+from tallystick_ledger.records.grant_allowlist import List
+from tallystick_ledger.records.holds import (
+    Capture,
+    Extend,
+    Release,
+    Reserve,
+    needs_crossing,
+    refuse_crossing,
+    without_conts,
+)
 from tallystick_ledger.records.kinds import (
     AccountOperation,
     AuthorityOperation,
@@ -43,7 +53,6 @@ from tallystick_ledger.records.kinds import (
     SuspendOperation,
 )
 from tallystick_ledger.records.limit import Limit
-from tallystick_ledger.records.lists import List
 from tallystick_ledger.records.mandate import Mandate, MandateEnd
 from tallystick_ledger.records.membership import (
     Authority,
@@ -54,30 +63,21 @@ from tallystick_ledger.records.membership import (
     Quorum,
 )
 from tallystick_ledger.records.meter import Meter
-from tallystick_ledger.records.metering import (
-    Capture,
-    Extend,
-    Release,
-    Reserve,
-    needs_crossing,
-    refuse_crossing,
-    without_conts,
-)
 from tallystick_ledger.records.money import Burn, Issue, Transfer
 from tallystick_ledger.records.name import Name
 from tallystick_ledger.records.netting import Fail, Join, Settle, WindowClose
 from tallystick_ledger.records.prices import Card, CardPublish, Price
+from tallystick_ledger.records.pricing_terms import CardTerms, ServedUsage
 from tallystick_ledger.records.quote import QuoteLine, SignedQuote
 from tallystick_ledger.records.recovery import Recover, Veto
 from tallystick_ledger.records.reference_window import ReferenceWindow
 from tallystick_ledger.records.registry import Account, Key, Principal
 from tallystick_ledger.records.subsidy import ClawBack, Grant, Relation
 from tallystick_ledger.records.suspension import Suspend
-from tallystick_ledger.records.system import Tick
-from tallystick_ledger.records.terms import CardTerms, ServedUsage
+from tallystick_ledger.records.tick import Tick
+from tallystick_ledger.records.time_zone import Zone
 from tallystick_ledger.records.unit import CreditLimit, Unit
 from tallystick_ledger.records.upgrade import Approval, Upgrade
-from tallystick_ledger.records.zone import Zone
 
 RECORD_TYPES: Final[dict[int, type[Record]]] = {
     each.KIND: each

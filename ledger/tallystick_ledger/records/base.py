@@ -20,7 +20,7 @@ from typing import ClassVar, Final, Self, TypeAlias, TypeVar
 
 from tallystick_ledger import limits, rules
 from tallystick_ledger.codes import Code
-from tallystick_ledger.encoding.layout import BytesLike, Field, Layout, bytes_at, u16_at
+from tallystick_ledger.encoding.binary_layout import BytesLike, Field, Layout, bytes_at, u16_at
 from tallystick_ledger.errors import FieldError, RecordError
 from tallystick_ledger.ids import PublicKey, require_length, require_uint
 from tallystick_ledger.records.kinds import Booking, Flags, Group, Kind, Said, Signers

@@ -10,7 +10,7 @@ from typing import ClassVar
 
 from tallystick_ledger import limits
 from tallystick_ledger.codes import Code
-from tallystick_ledger.encoding.layout import bytes_at, id_at, u64_at, u128_at
+from tallystick_ledger.encoding.binary_layout import bytes_at, id_at, u64_at, u128_at
 from tallystick_ledger.ids import AccountId, ChannelId, PublicKey, Signature
 from tallystick_ledger.records.base import Head, Record, require, require_payment
 from tallystick_ledger.records.kinds import Booking, Flags, Kind, Said, Scope, signed_by

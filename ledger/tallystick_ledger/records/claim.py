@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import ClassVar
 
 from tallystick_ledger.codes import Code
-from tallystick_ledger.encoding.layout import id_at, u16_at, u128_at
+from tallystick_ledger.encoding.binary_layout import id_at, u16_at, u128_at
 from tallystick_ledger.ids import NO_ID, AccountId, ClaimId, PublicKey
 from tallystick_ledger.records.base import Head, Record, require
 from tallystick_ledger.records.kinds import Booking, ClaimOperation, Kind, Said, Scope, Signers

@@ -9,8 +9,15 @@ from typing import ClassVar, Final, Self
 
 from tallystick_ledger import limits
 from tallystick_ledger.codes import Code
-from tallystick_ledger.encoding import cont
-from tallystick_ledger.encoding.layout import BytesLike, Layout, id_at, u16_at, u64_at, u128_at
+from tallystick_ledger.encoding import continuation_records
+from tallystick_ledger.encoding.binary_layout import (
+    BytesLike,
+    Layout,
+    id_at,
+    u16_at,
+    u64_at,
+    u128_at,
+)
 from tallystick_ledger.ids import NO_ID, CardId, NameId, SequenceNumber, TimestampNs
 from tallystick_ledger.records.base import Head, Record, require
 from tallystick_ledger.records.kinds import (
@@ -22,7 +29,7 @@ from tallystick_ledger.records.kinds import (
     Scope,
     signed_by,
 )
-from tallystick_ledger.records.terms import ServedUsage
+from tallystick_ledger.records.pricing_terms import ServedUsage
 
 # The usage follows.
 _TERMS: Final = Layout(32, card=id_at(0), model=id_at(16))
@@ -164,14 +171,16 @@ class Reprice(Record):
     @property
     def record_count(self) -> int:
         """The number of 128-byte records in the encoding, including CONT records."""
-        return 1 + cont.cont_count(_TERMS.size + ServedUsage.size_of(len(self.usage.lines)))
+        return 1 + continuation_records.cont_count(
+            _TERMS.size + ServedUsage.size_of(len(self.usage.lines))
+        )
 
     def encode(self, nonce: bytes = b"") -> bytes:
-        return cont.join(self, _TERMS.write(self) + self.usage.encode(), nonce)
+        return continuation_records.join(self, _TERMS.write(self) + self.usage.encode(), nonce)
 
     @classmethod
     def decode(cls, data: BytesLike) -> Self:
-        head, flags, content = cont.read(cls, data, range(1, MAX_REPRICE_CONTS + 1))
+        head, flags, content = continuation_records.read(cls, data, range(1, MAX_REPRICE_CONTS + 1))
         usage = ServedUsage.decode(content, _TERMS.size)
         return cls._of(head, flags, usage=usage, **_TERMS.read(content[: _TERMS.size]))
 

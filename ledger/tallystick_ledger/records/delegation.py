@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import ClassVar
 
 from tallystick_ledger.codes import Code
-from tallystick_ledger.encoding.layout import bytes_at
+from tallystick_ledger.encoding.binary_layout import bytes_at
 from tallystick_ledger.ids import NO_KEY, PublicKey
 from tallystick_ledger.records.base import Head, Record, require
 from tallystick_ledger.records.kinds import Booking, Kind, Said, Scope, signed_by

@@ -13,7 +13,7 @@ from typing import Final, Self
 
 from tallystick_ledger import limits
 from tallystick_ledger.codes import Code
-from tallystick_ledger.encoding.layout import Field, bytes_at
+from tallystick_ledger.encoding.binary_layout import Field, bytes_at
 from tallystick_ledger.ids import NO_ID, AccountId, LedgerId, require_length, require_uint
 from tallystick_ledger.records.base import require, require_id
 

@@ -11,7 +11,7 @@ from typing import Final, Self
 
 from tallystick_ledger import limits
 from tallystick_ledger.codes import Code
-from tallystick_ledger.encoding.layout import (
+from tallystick_ledger.encoding.binary_layout import (
     Layout,
     Packed,
     bytes_at,

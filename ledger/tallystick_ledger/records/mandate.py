@@ -8,8 +8,8 @@ from typing import ClassVar, Final, Self
 
 from tallystick_ledger import limits
 from tallystick_ledger.codes import Code
-from tallystick_ledger.encoding import cont
-from tallystick_ledger.encoding.layout import BytesLike, id_at, u64_at, u128_at
+from tallystick_ledger.encoding import continuation_records
+from tallystick_ledger.encoding.binary_layout import BytesLike, id_at, u64_at, u128_at
 from tallystick_ledger.ids import NO_ID, AccountId, CardId, MandateId, PrincipalId, TimestampNs
 from tallystick_ledger.records.base import Head, Record, check_zero, require, require_id
 from tallystick_ledger.records.kinds import Booking, Kind, Said, Scope, signed_by
@@ -70,11 +70,11 @@ class Mandate(Record):
         return 1 if self.card == _ANY else 2
 
     def encode(self, nonce: bytes = b"") -> bytes:
-        return cont.join(self, b"" if self.card == _ANY else self.card, nonce)
+        return continuation_records.join(self, b"" if self.card == _ANY else self.card, nonce)
 
     @classmethod
     def decode(cls, data: BytesLike) -> Self:
-        head, flags, content = cont.read(cls, data, (0, 1))
+        head, flags, content = continuation_records.read(cls, data, (0, 1))
         check_zero(content, ((limits.ID_BYTES, len(content)),))
         card = content[: limits.ID_BYTES] or _ANY
         require(

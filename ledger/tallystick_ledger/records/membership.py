@@ -12,8 +12,8 @@ from typing import ClassVar, Final, Self
 
 from tallystick_ledger import limits
 from tallystick_ledger.codes import Code
-from tallystick_ledger.encoding import cont
-from tallystick_ledger.encoding.layout import (
+from tallystick_ledger.encoding import continuation_records
+from tallystick_ledger.encoding.binary_layout import (
     BytesLike,
     Layout,
     Packed,
@@ -206,11 +206,13 @@ class Node(Record):
         return 1 + _conts(self.operation)
 
     def encode(self, nonce: bytes = b"") -> bytes:
-        return cont.join(self, b"" if self.details is None else self.details.encode(), nonce)
+        return continuation_records.join(
+            self, b"" if self.details is None else self.details.encode(), nonce
+        )
 
     @classmethod
     def decode(cls, data: BytesLike) -> Self:
-        head, content = cont.head_and_content(data)
+        head, content = continuation_records.head_and_content(data)
         _, cont_count = check_kind_and_flags(cls, head)
         number, role, raft_id = cls.LAYOUT.unpack(head)
         operation = enum_field(NodeOperation, number)
@@ -226,7 +228,11 @@ class Node(Record):
 
 
 def _conts(operation: NodeOperation) -> int:
-    return cont.cont_count(NodeDetails.LAYOUT.size) if operation in _WITH_DETAILS else 0
+    return (
+        continuation_records.cont_count(NodeDetails.LAYOUT.size)
+        if operation in _WITH_DETAILS
+        else 0
+    )
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,8 +8,15 @@ from typing import ClassVar, Final, Self
 
 from tallystick_ledger import limits
 from tallystick_ledger.codes import Code
-from tallystick_ledger.encoding import cont
-from tallystick_ledger.encoding.layout import BytesLike, Layout, id_at, u8_at, u64_at, u128_at
+from tallystick_ledger.encoding import continuation_records
+from tallystick_ledger.encoding.binary_layout import (
+    BytesLike,
+    Layout,
+    id_at,
+    u8_at,
+    u64_at,
+    u128_at,
+)
 from tallystick_ledger.ids import (
     NO_ID,
     AccountId,
@@ -29,8 +36,8 @@ from tallystick_ledger.records.kinds import (
     Said,
     side_of,
 )
+from tallystick_ledger.records.pricing_terms import ServedUsage
 from tallystick_ledger.records.quote import MAX_QUOTE_CONTS, SignedQuote, decode_named
-from tallystick_ledger.records.terms import ServedUsage
 
 # The usage follows.
 _TERMS: Final = Layout(64, card=id_at(0), model=id_at(16), mandate=id_at(32), end_user=id_at(48))
@@ -108,21 +115,23 @@ class Meter(Record):
 
     @property
     def _usage_conts(self) -> int:
-        return cont.cont_count(_TERMS.size + ServedUsage.size_of(len(self.usage.lines)))
+        return continuation_records.cont_count(
+            _TERMS.size + ServedUsage.size_of(len(self.usage.lines))
+        )
 
     def encode(self, nonce: bytes = b"") -> bytes:
         content = _TERMS.write(self) + self.usage.encode()
         if self.quote is not None:
             content = content.ljust(self._usage_conts * limits.CONT_PAYLOAD_BYTES, b"\0")
             content += self.quote.encode()
-        return cont.join(self, content, nonce)
+        return continuation_records.join(self, content, nonce)
 
     @classmethod
     def decode(cls, data: BytesLike) -> Self:
         priced_by = int.from_bytes(data[cls.LAYOUT.slice_of("by_quote")], "little")
         by_quote = priced_by == 1
         most = MAX_METER_CONTS + (MAX_QUOTE_CONTS if by_quote else 0)
-        head, flags, content = cont.read(cls, data, range(1, most + 1))
+        head, flags, content = continuation_records.read(cls, data, range(1, most + 1))
         end = len(content)
         if by_quote:
             end = ServedUsage.conts_end(content, _TERMS.size)

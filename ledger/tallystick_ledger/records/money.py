@@ -8,8 +8,8 @@ from dataclasses import dataclass
 from typing import ClassVar, Self
 
 from tallystick_ledger.codes import Code
-from tallystick_ledger.encoding import cont
-from tallystick_ledger.encoding.layout import BytesLike, id_at, u128_at
+from tallystick_ledger.encoding import continuation_records
+from tallystick_ledger.encoding.binary_layout import BytesLike, id_at, u128_at
 from tallystick_ledger.ids import AccountId, UnitId
 from tallystick_ledger.records.base import Head, Record, require, require_payment
 from tallystick_ledger.records.exchange import EXCHANGE_CONTS, Exchange
@@ -127,9 +127,11 @@ class Transfer(Record):
         return 1 if self.exchange is None else 1 + EXCHANGE_CONTS
 
     def encode(self, nonce: bytes = b"") -> bytes:
-        return cont.join(self, b"" if self.exchange is None else self.exchange.encode(), nonce)
+        return continuation_records.join(
+            self, b"" if self.exchange is None else self.exchange.encode(), nonce
+        )
 
     @classmethod
     def decode(cls, data: BytesLike) -> Self:
-        head, flags, content = cont.read(cls, data, (0, EXCHANGE_CONTS))
+        head, flags, content = continuation_records.read(cls, data, (0, EXCHANGE_CONTS))
         return cls._of(head, flags, exchange=Exchange.decode(content) if content else None)

@@ -9,8 +9,8 @@ from typing import ClassVar, Final, Self
 
 from tallystick_ledger import limits
 from tallystick_ledger.codes import Code
-from tallystick_ledger.encoding import cont
-from tallystick_ledger.encoding.layout import BytesLike, bytes_at, u16_at
+from tallystick_ledger.encoding import continuation_records
+from tallystick_ledger.encoding.binary_layout import BytesLike, bytes_at, u16_at
 from tallystick_ledger.errors import FieldError
 from tallystick_ledger.records.base import (
     Head,
@@ -76,11 +76,13 @@ class Name(Record):
         return self.text.encode()[: limits.NAME_HEAD_TEXT_BYTES]
 
     def encode(self, nonce: bytes = b"") -> bytes:
-        return cont.join(self, self.text.encode()[limits.NAME_HEAD_TEXT_BYTES :], nonce)
+        return continuation_records.join(
+            self, self.text.encode()[limits.NAME_HEAD_TEXT_BYTES :], nonce
+        )
 
     @classmethod
     def decode(cls, data: BytesLike) -> Self:
-        head, content = cont.head_and_content(data)
+        head, content = continuation_records.head_and_content(data)
         _, cont_count = check_kind_and_flags(cls, head)
         check_zero(head, cls.LAYOUT.reserved_with_conts if cont_count else cls.LAYOUT.reserved)
         kind_number, length, text = cls.LAYOUT.unpack(head)
@@ -101,7 +103,7 @@ class Name(Record):
 
 
 def _cont_count(length: int) -> int:
-    return cont.cont_count(max(0, length - limits.NAME_HEAD_TEXT_BYTES))
+    return continuation_records.cont_count(max(0, length - limits.NAME_HEAD_TEXT_BYTES))
 
 
 def _check_text(raw: bytes) -> str:

@@ -10,8 +10,8 @@ from typing import ClassVar, Final, Self
 
 from tallystick_ledger import limits
 from tallystick_ledger.codes import Code
-from tallystick_ledger.encoding import cont
-from tallystick_ledger.encoding.layout import (
+from tallystick_ledger.encoding import continuation_records
+from tallystick_ledger.encoding.binary_layout import (
     BytesLike,
     bytes_at,
     id_at,
@@ -32,7 +32,7 @@ from tallystick_ledger.records.base import (
     require_id,
 )
 from tallystick_ledger.records.kinds import Booking, Flags, Kind, Said, Scope, signed_by
-from tallystick_ledger.records.terms import check_names
+from tallystick_ledger.records.pricing_terms import check_names
 
 # tier; region; same_as; start, end, weekdays
 _PRICE_CONT: Final = struct.Struct("<16s16s16sHHB51x")
@@ -98,11 +98,13 @@ class Card(Record):
         return len(self.length_meters)
 
     def encode(self, nonce: bytes = b"") -> bytes:
-        return cont.join(self, self.supersedes + b"".join(self.length_meters), nonce)
+        return continuation_records.join(
+            self, self.supersedes + b"".join(self.length_meters), nonce
+        )
 
     @classmethod
     def decode(cls, data: BytesLike) -> Self:
-        head, conts = cont.split(data)
+        head, conts = continuation_records.split(data)
         flags, cont_count = check_kind_and_flags(cls, head)
         count = int.from_bytes(head[cls.LAYOUT.slice_of("meter_count")], "little")
         require(
@@ -116,7 +118,7 @@ class Card(Record):
             f"wrong number of CONT records for the rate card: {cont_count}",
         )
         check_zero(head, cls.LAYOUT.reserved_with_conts)
-        content = cont.content(conts)
+        content = continuation_records.content(conts)
         end = limits.ID_BYTES * (1 + count)
         check_zero(content, ((end, len(content)),))
         ids = [content[at : at + limits.ID_BYTES] for at in range(0, end, limits.ID_BYTES)]
@@ -205,11 +207,11 @@ class Price(Record):
         return leaf_hash(self.head(b"", 1)[:_PRICE_FIXED_BYTES] + self._content())
 
     def encode(self, nonce: bytes = b"") -> bytes:
-        return cont.join(self, self._content(), nonce)
+        return continuation_records.join(self, self._content(), nonce)
 
     @classmethod
     def decode(cls, data: BytesLike) -> Self:
-        head, flags, content = cont.read(cls, data, (1,))
+        head, flags, content = continuation_records.read(cls, data, (1,))
         check_zero(content, ((53, len(content)),))
         tier, region, same_as, start, end, weekdays = _PRICE_CONT.unpack(content)
         says_same_as = bool(flags & Flags.SAME_AS)
@@ -258,4 +260,4 @@ class CardPublish(Record):
 
 
 def _card_conts(meter_count: int) -> int:
-    return cont.cont_count(limits.ID_BYTES * (1 + meter_count))
+    return continuation_records.cont_count(limits.ID_BYTES * (1 + meter_count))

@@ -11,7 +11,14 @@ from typing import Final, Self
 
 from tallystick_ledger import limits
 from tallystick_ledger.codes import Code
-from tallystick_ledger.encoding.layout import Layout, Packed, bytes_at, id_at, u64_at, u128_at
+from tallystick_ledger.encoding.binary_layout import (
+    Layout,
+    Packed,
+    bytes_at,
+    id_at,
+    u64_at,
+    u128_at,
+)
 from tallystick_ledger.ids import (
     NO_ID,
     LedgerId,

@@ -9,7 +9,7 @@ from typing import ClassVar
 
 from tallystick_ledger import limits
 from tallystick_ledger.codes import Code
-from tallystick_ledger.encoding.layout import bytes_at, id_at, u64_at
+from tallystick_ledger.encoding.binary_layout import bytes_at, id_at, u64_at
 from tallystick_ledger.ids import PrincipalId, PublicKey, Signature
 from tallystick_ledger.records.base import Head, Record, require
 from tallystick_ledger.records.kinds import Booking, Kind, Said, Scope, signed_by

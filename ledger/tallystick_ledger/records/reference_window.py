@@ -8,7 +8,7 @@ from typing import ClassVar
 
 from tallystick_ledger import limits
 from tallystick_ledger.codes import Code
-from tallystick_ledger.encoding.layout import u32_at, u64_at
+from tallystick_ledger.encoding.binary_layout import u32_at, u64_at
 from tallystick_ledger.records.base import Head, Record, require
 from tallystick_ledger.records.kinds import Booking, Kind, Said, Scope, signed_by
 

@@ -9,7 +9,7 @@ from typing import ClassVar, Final
 
 from tallystick_ledger import limits
 from tallystick_ledger.codes import Code
-from tallystick_ledger.encoding.layout import bytes_at, id_at, or_none, u8_at, u16_at, u64_at
+from tallystick_ledger.encoding.binary_layout import bytes_at, id_at, or_none, u8_at, u16_at, u64_at
 from tallystick_ledger.ids import (
     NO_ID,
     AccountId,

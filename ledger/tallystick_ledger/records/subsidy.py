@@ -10,8 +10,8 @@ from typing import ClassVar, Final, Self
 
 from tallystick_ledger import limits
 from tallystick_ledger.codes import Code
-from tallystick_ledger.encoding import cont
-from tallystick_ledger.encoding.layout import (
+from tallystick_ledger.encoding import continuation_records
+from tallystick_ledger.encoding.binary_layout import (
     BytesLike,
     Layout,
     id_at,
@@ -115,11 +115,11 @@ class Grant(Record):
         return 1 + _GRANT_CONTS
 
     def encode(self, nonce: bytes = b"") -> bytes:
-        return cont.join(self, _GRANT_CONT.write(self), nonce)
+        return continuation_records.join(self, _GRANT_CONT.write(self), nonce)
 
     @classmethod
     def decode(cls, data: BytesLike) -> Self:
-        head, flags, content = cont.read(cls, data, (_GRANT_CONTS,))
+        head, flags, content = continuation_records.read(cls, data, (_GRANT_CONTS,))
         check_zero(content, _GRANT_CONT.gaps)
         return cls._of(head, flags, **_GRANT_CONT.read(content))
 

@@ -4,7 +4,7 @@ from dataclasses import dataclass
 from typing import ClassVar, Final
 
 from tallystick_ledger.codes import Code
-from tallystick_ledger.encoding.layout import id_at, text_at, u16_at
+from tallystick_ledger.encoding.binary_layout import id_at, text_at, u16_at
 from tallystick_ledger.errors import FieldError
 from tallystick_ledger.ids import AccountId
 from tallystick_ledger.records.base import Head, Record, require

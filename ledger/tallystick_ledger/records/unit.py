@@ -8,7 +8,14 @@ from typing import ClassVar, Final, Self
 
 from tallystick_ledger import limits
 from tallystick_ledger.codes import Code
-from tallystick_ledger.encoding.layout import BytesLike, id_at, or_none, text_at, u8_at, u128_at
+from tallystick_ledger.encoding.binary_layout import (
+    BytesLike,
+    id_at,
+    or_none,
+    text_at,
+    u8_at,
+    u128_at,
+)
 from tallystick_ledger.errors import FieldError, RecordError
 from tallystick_ledger.ids import NO_ID, AccountId, PrincipalId, UnitId
 from tallystick_ledger.records.base import Head, Record, check_head, check_zero, require, require_id

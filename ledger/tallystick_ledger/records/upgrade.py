@@ -11,8 +11,8 @@ from typing import ClassVar, Final, Self
 
 from tallystick_ledger import limits, rules
 from tallystick_ledger.codes import Code
-from tallystick_ledger.encoding import cont
-from tallystick_ledger.encoding.layout import BytesLike, Layout, Packed, bytes_at, u16_at
+from tallystick_ledger.encoding import continuation_records
+from tallystick_ledger.encoding.binary_layout import BytesLike, Layout, Packed, bytes_at, u16_at
 from tallystick_ledger.ids import LedgerId, PublicKey, Signature
 from tallystick_ledger.records.base import Head, Record, check_zero, require
 from tallystick_ledger.records.kinds import Booking, Kind, Said, Scope, signed_by
@@ -99,11 +99,13 @@ class Upgrade(Record):
         return 1 + len(self.approvals)
 
     def encode(self, nonce: bytes = b"") -> bytes:
-        return cont.join(self, b"".join(each.encode() for each in self.approvals), nonce)
+        return continuation_records.join(
+            self, b"".join(each.encode() for each in self.approvals), nonce
+        )
 
     @classmethod
     def decode(cls, data: BytesLike) -> Self:
-        head, _, content = cont.read(cls, data, range(1, limits.MAX_OPERATORS + 1))
+        head, _, content = continuation_records.read(cls, data, range(1, limits.MAX_OPERATORS + 1))
         starts = range(0, len(content), Approval.LAYOUT.size)
         parts = [content[at : at + Approval.LAYOUT.size] for at in starts]
         for part in parts:

@@ -6,7 +6,7 @@ This package is semantics.md in plain Python, written for readability:
     apply_block(state, block, citations) -> AppliedBlock    results, effects and leaves of a block
     digest(state)                           the state digest
 
-`tallystick_ledger.citations.Postings` supplies a block's citations.
+`tallystick_ledger.cited_payments.Postings` supplies a block's citations.
 
 Start with `apply`, then `envelopes`, then the function named after a record kind:
 
@@ -15,17 +15,17 @@ Start with `apply`, then `envelopes`, then the function named after a record kin
 | `apply`, `envelopes`, `prune` | sections 1 and 2: blocks, envelopes, sweeps, pruning |
 | `dispatch`, `signer`, `refusal` | section 3: the stages that all kinds share |
 | `registry` | PRINCIPAL, KEY, NAME, ACCOUNT |
-| `units`, `money` | UNIT, ISSUE; TRANSFER |
-| `reserving`, `metering` | RESERVE; EXTEND, CAPTURE, RELEASE, expiry of holds |
+| `units`, `transfer` | UNIT, ISSUE; TRANSFER |
+| `reserving`, `hold_lifecycle` | RESERVE; EXTEND, CAPTURE, RELEASE, expiry of holds |
 | `cards`, `card_pricing` | CARD, PRICE, CARD_PUBLISH; pricing of holds and METER |
 | `meters`, `mandates` | METER; MANDATE, MANDATE_END |
 | `channels` | CHANNEL, TOP_UP, VOUCHER, CHANNEL_CLOSE, timed closing of channels |
-| `grants`, `shares` | LIST, GRANT, CLAW_BACK, RELATION, expiry of grants; grants' shares of holds |
+| `grants`, `grant_shares` | LIST, GRANT, CLAW_BACK, RELATION, expiry of grants; grants' shares of holds |
 | `corrections` | REFUND, DISPUTE, DISPUTE_ANSWER |
 | `limits`, `spending` | LIMIT, ZONE; counting spending against limits |
 | `delegation`, `key_chains` | DELEGATE, KILL; a key's ancestors |
 | `netting` | JOIN, WINDOW_CLOSE, SETTLE, FAIL |
-| `system` | TICK |
+| `tick` | TICK |
 | `accounts`, `amounts` | account checks; checked arithmetic |
 | `state`, `tables`, `digest` | the state, its undo journal and its digest |
 

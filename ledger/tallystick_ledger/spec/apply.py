@@ -13,7 +13,7 @@ semantics.md section 1.
 
 from dataclasses import dataclass
 
-from tallystick_ledger.citations import Citations
+from tallystick_ledger.cited_payments import Citations
 from tallystick_ledger.encoding.block import Block, BlockHeader
 from tallystick_ledger.encoding.envelope import Envelope
 from tallystick_ledger.errors import LedgerError, MalformedError

@@ -8,7 +8,7 @@ parts that grants paid are refunded to those grants. Source: semantics.md sectio
 from dataclasses import dataclass, replace
 from typing import Final
 
-from tallystick_ledger.citations import Citation
+from tallystick_ledger.cited_payments import Citation
 from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import (
     NO_ID,
@@ -27,9 +27,9 @@ from tallystick_ledger.records import Dispute, DisputeAnswer, Group, Refund, Rep
 from tallystick_ledger.results import Cause, Effect
 from tallystick_ledger.spec import amounts, card_pricing
 from tallystick_ledger.spec.accounts import check_credit_room, check_funds, check_open, move
+from tallystick_ledger.spec.grant_shares import split
 from tallystick_ledger.spec.netting import is_at_dispute_limit
 from tallystick_ledger.spec.refusal import found, require
-from tallystick_ledger.spec.shares import split
 from tallystick_ledger.spec.signer import (
     Place,
     check_key_and_scope,

@@ -10,7 +10,7 @@ from typing import Final
 
 from tallystick_ledger import records
 from tallystick_ledger.codes import Code
-from tallystick_ledger.encoding.layout import BytesLike
+from tallystick_ledger.encoding.binary_layout import BytesLike
 from tallystick_ledger.errors import RecordError
 from tallystick_ledger.records import Kind, Raw
 from tallystick_ledger.results import Effect
@@ -21,18 +21,18 @@ from tallystick_ledger.spec import (
     debts,
     delegation,
     grants,
+    hold_lifecycle,
     key_recovery,
     limits,
     mandates,
     membership,
-    metering,
     meters,
-    money,
     netting,
     proposals,
     registry,
     reserving,
-    system,
+    tick,
+    transfer,
     units,
 )
 from tallystick_ledger.spec.refusal import Refused
@@ -40,9 +40,9 @@ from tallystick_ledger.spec.signer import Place
 from tallystick_ledger.spec.state import State
 
 _MODULES: Final = (
-    money,
+    transfer,
     reserving,
-    metering,
+    hold_lifecycle,
     meters,
     mandates,
     debts,
@@ -56,7 +56,7 @@ _MODULES: Final = (
     delegation,
     corrections,
     netting,
-    system,
+    tick,
     proposals,
     membership,
 )

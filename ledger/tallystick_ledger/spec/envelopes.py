@@ -5,13 +5,13 @@ Source: semantics.md section 2.
 
 from dataclasses import dataclass, field
 
-from tallystick_ledger.citations import Citations
+from tallystick_ledger.cited_payments import Citations
 from tallystick_ledger.codes import Code
 from tallystick_ledger.encoding.envelope import Envelope, HeadView
 from tallystick_ledger.ids import PrincipalId, SequenceNumber, TimestampNs
 from tallystick_ledger.limits import MAX_SWEPT, RECORD_BYTES
 from tallystick_ledger.results import Effect, Result
-from tallystick_ledger.spec import channels, grants, key_recovery, metering
+from tallystick_ledger.spec import channels, grants, hold_lifecycle, key_recovery
 from tallystick_ledger.spec.dispatch import execute
 from tallystick_ledger.spec.refusal import Awaited, Refused
 from tallystick_ledger.spec.signer import Place
@@ -35,7 +35,7 @@ class Sweeper:
         index: int,
     ) -> list[Effect]:
         """Processes the holds, channels, grants and key recoveries that are due."""
-        swept, effects = metering.sweep(state, timestamp_ns, index, self.left)
+        swept, effects = hold_lifecycle.sweep(state, timestamp_ns, index, self.left)
         self.left -= swept
         closed = channels.sweep(state, timestamp_ns, index, self.left)
         self.left -= len(closed)

@@ -1,7 +1,7 @@
 """The rules for LIST, GRANT, CLAW_BACK and RELATION.
 
 A grant's money is kept in a sponsor-owned account with the grant's id, which no record can use
-directly. It leaves in two ways: the grantee's holds reserve and pay it (`shares`), and the
+directly. It leaves in two ways: the grantee's holds reserve and pay it (`grant_shares`), and the
 remainder returns to the pool when the grant ends. Source: semantics.md sections 1 and 3.
 """
 
@@ -35,8 +35,8 @@ from tallystick_ledger.spec.accounts import (
     check_movable,
     own_account,
 )
+from tallystick_ledger.spec.grant_shares import give_back, settle
 from tallystick_ledger.spec.refusal import found, require
-from tallystick_ledger.spec.shares import give_back, settle
 from tallystick_ledger.spec.signer import (
     Place,
     check_key_and_scope,

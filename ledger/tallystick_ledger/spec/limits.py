@@ -26,7 +26,7 @@ from tallystick_ledger.spec.spending import current_window, end_of_window
 from tallystick_ledger.spec.state import State
 from tallystick_ledger.state_rows import LimitRow, ZoneRow
 from tallystick_ledger.state_rows.limit import limit_key
-from tallystick_ledger.zones import zone_id
+from tallystick_ledger.time_zones import zone_id
 
 
 def limit(state: State, place: Place, record: Limit) -> list[Effect]:

@@ -10,7 +10,7 @@ from dataclasses import replace
 from tallystick_ledger.ids import Amount, QuoteId, grant_account
 from tallystick_ledger.records import Group, Meter
 from tallystick_ledger.results import Cause, Effect
-from tallystick_ledger.spec import amounts, card_pricing, mandates, quotes, shares
+from tallystick_ledger.spec import amounts, card_pricing, grant_shares, mandates, quotes
 from tallystick_ledger.spec.accounts import (
     check_between,
     check_credit_room,
@@ -76,8 +76,8 @@ def meter(state: State, place: Place, record: Meter) -> list[Effect]:
     if isinstance(prices, QuoteRow):
         quotes.check_cap(state, prices)
     counting = check_limits(state, place, payer, amount)
-    agreed = shares.Agreed.by_meter(record)
-    parts = shares.choose(state, payer.owner, (payer, payee), agreed, amount, at_ns)
+    agreed = grant_shares.Agreed.by_meter(record)
+    parts = grant_shares.choose(state, payer.owner, (payer, payee), agreed, amount, at_ns)
     own = amounts.subtract(amount, Amount(sum(share.maximum for share in parts)))
     check_funds(payer, own)
     check_credit_room(payee, amount)

@@ -24,7 +24,8 @@ from tallystick_ledger.ids import NO_ID, Amount, HoldId, MandateId, TimestampNs
 from tallystick_ledger.limits import MIN_HOLD_NS
 from tallystick_ledger.records import CardTerms, Group, Reserve, ReserveMode
 from tallystick_ledger.results import Effect
-from tallystick_ledger.spec import amounts, card_pricing, debts, mandates, quotes, shares
+from tallystick_ledger.spec import amounts, card_pricing, debts, mandates, quotes
+from tallystick_ledger.spec import grant_shares as shares
 from tallystick_ledger.spec.accounts import (
     check_between,
     check_can_pin,

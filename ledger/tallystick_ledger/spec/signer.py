@@ -5,7 +5,7 @@ These are stages 2 and 3 in semantics.md section 3.
 
 from dataclasses import dataclass
 
-from tallystick_ledger.citations import Citations
+from tallystick_ledger.cited_payments import Citations
 from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import (
     EnvelopeId,

@@ -21,7 +21,7 @@ from tallystick_ledger.spec.signer import Place
 from tallystick_ledger.spec.state import State
 from tallystick_ledger.state_rows import AccountRow, LimitRow, MarkRow
 from tallystick_ledger.state_rows.limit import limit_key
-from tallystick_ledger.zones import SECOND_NS, window_end_ns
+from tallystick_ledger.time_zones import SECOND_NS, window_end_ns
 
 _WINDOWS: Final = (LimitWindow.DAY, LimitWindow.MONTH, LimitWindow.TOTAL)
 _NEVER: Final = TimestampNs(0)

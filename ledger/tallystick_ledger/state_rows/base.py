@@ -6,7 +6,7 @@ from functools import cache
 from operator import itemgetter
 from typing import ClassVar, Final, Self
 
-from tallystick_ledger.encoding.layout import Packed
+from tallystick_ledger.encoding.binary_layout import Packed
 from tallystick_ledger.errors import RowError
 
 _INTEGER_BYTES: Final = 8

@@ -3,7 +3,14 @@
 from dataclasses import dataclass
 from enum import IntEnum
 
-from tallystick_ledger.encoding.layout import Layout, bytes_at, id_at, u16_at, u64_at, u128_at
+from tallystick_ledger.encoding.binary_layout import (
+    Layout,
+    bytes_at,
+    id_at,
+    u16_at,
+    u64_at,
+    u128_at,
+)
 from tallystick_ledger.ids import AccountId, Amount, ChannelId, PublicKey, TimestampNs
 from tallystick_ledger.state_rows.base import Row, Table
 

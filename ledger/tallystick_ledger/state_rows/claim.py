@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 from enum import IntEnum
 
-from tallystick_ledger.encoding.layout import Layout, id_at, u16_at, u64_at, u128_at
+from tallystick_ledger.encoding.binary_layout import Layout, id_at, u16_at, u64_at, u128_at
 from tallystick_ledger.ids import AccountId, Amount, ClaimId, TimestampNs
 from tallystick_ledger.state_rows.base import Row, Table
 

@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass
 
-from tallystick_ledger.encoding.layout import Layout, id_at, u64_at, u128_at
+from tallystick_ledger.encoding.binary_layout import Layout, id_at, u64_at, u128_at
 from tallystick_ledger.ids import Amount, PrincipalId, QuoteId, TimestampNs
 from tallystick_ledger.state_rows.base import Row, Table
 

@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass
 
-from tallystick_ledger.encoding.layout import Layout, bytes_at, id_at, u64_at
+from tallystick_ledger.encoding.binary_layout import Layout, bytes_at, id_at, u64_at
 from tallystick_ledger.ids import PrincipalId, PublicKey, SequenceNumber, TimestampNs
 from tallystick_ledger.state_rows.base import Row, Table
 

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from typing import Final, NewType, Self
 
 from tallystick_ledger import limits
-from tallystick_ledger.encoding.layout import (
+from tallystick_ledger.encoding.binary_layout import (
     Layout,
     bytes_at,
     id_at,
@@ -18,7 +18,7 @@ from tallystick_ledger.encoding.layout import (
 from tallystick_ledger.ids import NO_KEY, Amount, PublicKey, TimestampNs, UnitId, ZoneId
 from tallystick_ledger.records.base import u128, u128_bytes
 from tallystick_ledger.records.kinds import LimitTarget, LimitWindow
-from tallystick_ledger.records.zone import (
+from tallystick_ledger.records.time_zone import (
     TRANSITION,
     decode_transitions,
     decode_zone_name,
@@ -26,7 +26,7 @@ from tallystick_ledger.records.zone import (
     encode_zone_name,
 )
 from tallystick_ledger.state_rows.base import Row, Table
-from tallystick_ledger.zones import ZoneTable
+from tallystick_ledger.time_zones import ZoneTable
 
 LimitKey = NewType("LimitKey", bytes)  # 56-byte primary key of a limit
 

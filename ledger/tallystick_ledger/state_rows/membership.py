@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 from typing import Self
 
-from tallystick_ledger.encoding.layout import (
+from tallystick_ledger.encoding.binary_layout import (
     Layout,
     bytes_at,
     packed_at,

@@ -5,7 +5,7 @@ from enum import IntEnum
 from typing import Self
 
 from tallystick_ledger import limits
-from tallystick_ledger.encoding.layout import (
+from tallystick_ledger.encoding.binary_layout import (
     Layout,
     bytes_at,
     id_at,

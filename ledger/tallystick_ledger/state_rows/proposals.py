@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass
 
-from tallystick_ledger.encoding.layout import Layout, bytes_at, ids_at, u16_at, u64_at
+from tallystick_ledger.encoding.binary_layout import Layout, bytes_at, ids_at, u16_at, u64_at
 from tallystick_ledger.ids import PrincipalId, SequenceNumber, TimestampNs
 from tallystick_ledger.limits import HASH_BYTES, MAX_OPERATORS
 from tallystick_ledger.state_rows.base import Row, Table

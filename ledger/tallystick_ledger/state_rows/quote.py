@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 
 from tallystick_ledger import limits
-from tallystick_ledger.encoding.layout import (
+from tallystick_ledger.encoding.binary_layout import (
     Layout,
     bytes_at,
     id_at,

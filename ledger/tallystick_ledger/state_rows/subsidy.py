@@ -9,7 +9,7 @@ from enum import IntEnum
 from typing import Self
 
 from tallystick_ledger import limits
-from tallystick_ledger.encoding.layout import (
+from tallystick_ledger.encoding.binary_layout import (
     Layout,
     Packed,
     id_at,

@@ -12,8 +12,8 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Final
 
+from tallystick_loadtests.baselines.baseline_interface import Figures, Peer, PeerName, medians
 from tallystick_loadtests.baselines.etcd import Etcd
-from tallystick_loadtests.baselines.peer import Figures, Peer, PeerName, medians
 from tallystick_loadtests.baselines.postgres import Postgres
 from tallystick_loadtests.errors import InvalidRunError, UnsupportedProfileError
 from tallystick_loadtests.machine import Machine, git_commit, processor

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Final, Self
 
 from tallystick_cluster.layout import free_addresses
-from tallystick_loadtests.baselines.peer import Figures, version_in
+from tallystick_loadtests.baselines.baseline_interface import Figures, version_in
 from tallystick_loadtests.baselines.programs import (
     ANSWER_TIMEOUT_S,
     Programs,

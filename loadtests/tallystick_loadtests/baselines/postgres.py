@@ -19,8 +19,8 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Final, Self
 
-from tallystick_cluster.traffic import quantiles
-from tallystick_loadtests.baselines.peer import Figures, version_in
+from tallystick_cluster.random_transfers import quantiles
+from tallystick_loadtests.baselines.baseline_interface import Figures, version_in
 from tallystick_loadtests.baselines.programs import (
     ANSWER_TIMEOUT_S,
     Programs,

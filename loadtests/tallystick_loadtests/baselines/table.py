@@ -6,8 +6,8 @@ from rich import box
 from rich.console import Console
 from rich.table import Table
 
+from tallystick_loadtests.baselines.baseline_interface import Figures
 from tallystick_loadtests.baselines.comparison import Comparisons
-from tallystick_loadtests.baselines.peer import Figures
 from tallystick_loadtests.machine import processor
 
 

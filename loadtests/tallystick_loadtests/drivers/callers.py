@@ -11,10 +11,10 @@ from dataclasses import dataclass, field
 
 from tallystick import AsyncClient, Signer, SigningKey, TallystickError
 from tallystick.errors import Refused
-from tallystick_cluster.population import Party
+from tallystick_cluster.funded_principals import Party
 from tallystick_loadtests.connection import Target
-from tallystick_loadtests.outcome import Outcome
 from tallystick_loadtests.pacing import Pacer
+from tallystick_loadtests.response_counts import Outcome
 
 
 @dataclass(slots=True)

@@ -10,10 +10,10 @@ from typing import Final
 
 from grpc import aio
 
-from tallystick_cluster.traffic import AsyncSubmit, async_submitter
+from tallystick_cluster.random_transfers import AsyncSubmit, async_submitter
 from tallystick_loadtests.connection import Leader, Target
-from tallystick_loadtests.outcome import Outcome
 from tallystick_loadtests.pacing import Pacer
+from tallystick_loadtests.response_counts import Outcome
 
 ANSWER_TIMEOUT_S: Final = 10.0
 

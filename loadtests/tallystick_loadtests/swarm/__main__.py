@@ -24,8 +24,8 @@ from tallystick_cluster.layout import ClusterLayout
 from tallystick_loadtests.progress import Screen
 from tallystick_loadtests.session import READ_NODE, start_cluster
 from tallystick_loadtests.swarm.directory import DIRECTORY_VARIABLE
-from tallystick_loadtests.swarm.figures import SwarmReport
 from tallystick_loadtests.swarm.local_cluster import LOAD
+from tallystick_loadtests.swarm.report_statistics import SwarmReport
 from tallystick_loadtests.swarm.run import SwarmSettings, prepare, read_back, run_swarm
 from tallystick_loadtests.work_directory import complaints, working_directory
 

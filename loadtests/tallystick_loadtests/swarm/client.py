@@ -11,10 +11,10 @@ from typing import Final
 
 import grpc
 
-from tallystick_cluster.traffic import UNDECIDED, Submit, codes_of, submitter
+from tallystick_cluster.random_transfers import UNDECIDED, Submit, codes_of, submitter
 from tallystick_ledger.codes import Code
 from tallystick_loadtests.connection import CHANNEL_OPTIONS, Leader, Target
-from tallystick_loadtests.outcome import refused_results
+from tallystick_loadtests.response_counts import refused_results
 from tallystick_proto.transport import wire
 
 PATIENCE_S: Final = 10.0

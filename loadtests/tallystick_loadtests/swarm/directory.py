@@ -17,7 +17,7 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Final, Self
 
-from tallystick_cluster.population import Population
+from tallystick_cluster.funded_principals import Population
 from tallystick_ledger.limits import HASH_BYTES
 from tallystick_loadtests.connection import Target
 from tallystick_loadtests.errors import LoadNotPreparedError

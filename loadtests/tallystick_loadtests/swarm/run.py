@@ -24,18 +24,18 @@ from tallystick_loadtests.machine import git_commit
 from tallystick_loadtests.profiles import SHAPES, Profile
 from tallystick_loadtests.progress import Screen
 from tallystick_loadtests.readback import Acknowledged, read_stored
+from tallystick_loadtests.resource_usage import Usage, growth
 from tallystick_loadtests.session import READ_NODE, Session
 from tallystick_loadtests.setup import populate, target_of
 from tallystick_loadtests.swarm.directory import DIRECTORY_VARIABLE, LoadDirectory
-from tallystick_loadtests.swarm.figures import (
+from tallystick_loadtests.swarm.local_cluster import LOAD
+from tallystick_loadtests.swarm.report_statistics import (
     BOUND_SHARE,
     SwarmReport,
     busiest,
     requests_of,
     transfers_per_s,
 )
-from tallystick_loadtests.swarm.local_cluster import LOAD
-from tallystick_loadtests.usage import Usage, growth
 
 LOCUSTFILE: Final = Path(__file__).parents[2] / "locustfile.py"
 # Transfers to sign in advance per second of the run, above Locust's best rate on one core.

@@ -25,7 +25,7 @@ from typing import IO, Final, Protocol
 
 from tallystick_core import Applied, BlockError, Kernel, check_block
 
-from tallystick_ledger.citations import Postings
+from tallystick_ledger.cited_payments import Postings
 from tallystick_ledger.codes import Code
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.ids import PublicKey
@@ -35,7 +35,7 @@ from tallystick_ledger.spec.digest import digest
 from tallystick_ledger.spec.state import State
 from tallystick_ledger.state_rows import KeyRow, KeyStatus, Table
 from tallystick_node.applying.applied_rows import encode_applied
-from tallystick_node.applying.citations import citations_of
+from tallystick_node.applying.cited_payments import citations_of
 from tallystick_node.directory_sync import private
 from tallystick_node.errors import NodeError
 from tallystick_node.storage import Store

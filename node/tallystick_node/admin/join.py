@@ -25,11 +25,11 @@ from typing import Final, Self
 
 import structlog
 
-from tallystick_ledger.config.documents import parse_json
+from tallystick_ledger.config.toml_json_parsing import parse_json
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.membership import Membership
-from tallystick_ledger.proofs.notes import to_base64
+from tallystick_ledger.proofs.signed_notes import to_base64
 from tallystick_ledger.records import Node, NodeDetails, NodeOperation, NodeRole, decode
 from tallystick_ledger.state_rows import NodeRow
 from tallystick_node.admin.key_backup import keep

@@ -25,7 +25,7 @@ from tallystick_node.peers.grpc_streams import channel_to
 from tallystick_node.peers.identity import DATABASE_DIRECTORY, NodeIdentity
 from tallystick_node.peers.wire import ENTRY, SERVICE, Hello
 from tallystick_node.storage import Store
-from tallystick_node.storage.rows import index_key
+from tallystick_node.storage.row_encoding import index_key
 
 ANSWER_TIMEOUT_S: Final = 10.0
 

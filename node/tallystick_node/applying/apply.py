@@ -13,11 +13,11 @@ immediately.
 Invariants:
 
 1. Entries are applied exactly once, in order and without gaps. A gap terminates the process.
-2. The records that a block cites are read from the log before it is applied (citations.py).
+2. The records that a block cites are read from the log before it is applied (cited_payments.py).
 3. A client that has received a response can read the block's derived rows. They are written before
    the event loop is notified.
-4. The history index (history_index.py), snapshots (snapshot_writer.py) and log segments (sealer.py)
-   are maintained in the background and never delay a response.
+4. The history index (history_index.py), snapshots (snapshot_writer.py) and log segments
+   (segment_writer.py) are maintained in the background and never delay a response.
 5. Any failure terminates the process: a node that cannot apply committed entries must not serve.
 """
 
@@ -32,17 +32,17 @@ from typing import Final
 from tallystick_core import Applied, Kernel, is_light
 
 from tallystick_node.applying.applied_rows import encode_applied
-from tallystick_node.applying.citations import citations_of
+from tallystick_node.applying.cited_payments import citations_of
 from tallystick_node.applying.history_index import History
 from tallystick_node.applying.membership_changes import steps_of
-from tallystick_node.applying.sealer import Sealer
+from tallystick_node.applying.segment_writer import Sealer
 from tallystick_node.applying.snapshot_writer import SnapshotWriter
 from tallystick_node.consensus.replica import CommittedEntry
 from tallystick_node.environment import Environment
 from tallystick_node.limits import GATHER_S, GATHERED_BLOCKS, GATHERED_BYTES, SMALL_WORK_BYTES
 from tallystick_node.metrics import WritePathMetrics
 from tallystick_node.storage import Store
-from tallystick_node.storage.tree import Leaves
+from tallystick_node.storage.merkle_tree import Leaves
 
 OnApplied = Callable[[int, int, Applied | None], None]
 # Older blocks, as seen when a node catches up, do not count against the log budget.

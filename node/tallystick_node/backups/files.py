@@ -39,7 +39,7 @@ from tallystick_ledger.limits import MAX_U64
 from tallystick_ledger.proofs import checkpoints
 from tallystick_ledger.proofs.checkpoints import Endorsement
 from tallystick_ledger.proofs.merkle import Frontier
-from tallystick_ledger.proofs.notes import Note
+from tallystick_ledger.proofs.signed_notes import Note
 from tallystick_ledger.records import Members
 from tallystick_node.directory_sync import replace_file
 from tallystick_node.errors import NodeError

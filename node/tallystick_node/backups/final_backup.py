@@ -20,7 +20,7 @@ from pathlib import Path
 
 from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.governance.restore import encode_all, sign_end
-from tallystick_ledger.proofs.notes import Note
+from tallystick_ledger.proofs.signed_notes import Note
 from tallystick_node.admin.audit import FileBlocks, NodeBlocks
 from tallystick_node.backups.files import Backup, BackupError
 from tallystick_node.backups.restore import add_log_of

@@ -28,7 +28,7 @@ from tallystick_core import Applied, block_header
 from tallystick_ledger.governance.members_file import file_name
 from tallystick_ledger.governance.restore import encode_all
 from tallystick_ledger.proofs import checkpoints
-from tallystick_ledger.proofs.notes import Note
+from tallystick_ledger.proofs.signed_notes import Note
 from tallystick_node.admin.audit import FileBlocks, NodeBlocks, audit
 from tallystick_node.applying.applied_rows import encode_applied
 from tallystick_node.backups.files import Backup, BackupError
@@ -46,7 +46,7 @@ from tallystick_node.peers.identity import (
 )
 from tallystick_node.storage import Store
 from tallystick_node.storage.database import Database
-from tallystick_node.storage.rows import HardState, LogEntry
+from tallystick_node.storage.row_encoding import HardState, LogEntry
 
 _TERM: Final = 1
 _UNFINISHED: Final = f"{INCARNATION_FILE}.unfinished"

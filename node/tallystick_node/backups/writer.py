@@ -20,7 +20,7 @@ from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.proofs import checkpoints
 from tallystick_ledger.proofs.merkle import Frontier
-from tallystick_ledger.proofs.notes import Note
+from tallystick_ledger.proofs.signed_notes import Note
 from tallystick_node.backups.files import (
     CONTENTS_FILE,
     PART_BYTES,
@@ -29,7 +29,7 @@ from tallystick_node.backups.files import (
     Part,
     hash_of,
 )
-from tallystick_node.backups.leaves import leaf_hashes, new_member
+from tallystick_node.backups.merkle_leaves import leaf_hashes, new_member
 from tallystick_node.directory_sync import private, replace_file, sync_directory
 
 if TYPE_CHECKING:

@@ -5,8 +5,8 @@ token (format.md section 12), which proves possession of a key. The node looks t
 applied state at the time of the read, and gets a `Reader`: a principal and a scope. Every decision
 here follows from those two and from state rows.
 
-Row visibility is declared next to the rows (`tallystick_ledger.state_rows.readers`), and the kernel
-filters by it. Services read rows through a `Sight`.
+Row visibility is declared next to the rows (`tallystick_ledger.state_rows.read_permissions`), and
+the kernel filters by it. Services read rows through a `Sight`.
 
     scope of the key             accounts, holds, limits,    envelopes             state digest
                                  mandates, claims, disputes, history
@@ -47,7 +47,7 @@ from tallystick_core import Kernel
 from tallystick_ledger.ids import PrincipalId, PublicKey
 from tallystick_ledger.records import Scope
 from tallystick_ledger.state_rows import KeyRow, KeyStatus, Table
-from tallystick_ledger.state_rows.readers import READERS
+from tallystick_ledger.state_rows.read_permissions import READERS
 from tallystick_node.errors import DeniedError, UnauthenticatedError
 
 _LEDGER: Final = "/tallystick.v1.Ledger/"

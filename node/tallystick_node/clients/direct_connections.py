@@ -8,7 +8,7 @@ The framing is the same as between nodes (peers/direct_connections.py): envelope
 and one `SubmitResponse` per message, in order, in the other. Only the node presents a TLS
 certificate. Clients are authenticated by their envelopes' signatures.
 
-The limits mirror those of the gRPC port (port.py):
+The limits mirror those of the gRPC port (grpc_server.py):
 
 1. A host gets at most half of the free connection slots, and messages count against the
    connection's share of the pipeline.

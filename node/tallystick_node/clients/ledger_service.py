@@ -8,7 +8,7 @@ codes inside the response. gRPC status codes describe only the call itself:
 - UNAUTHENTICATED, PERMISSION_DENIED: the token or key does not allow this read.
 - FAILED_PRECONDITION: this node cannot confirm a linearizable read with a quorum.
 - UNAVAILABLE: there is no leader, or the requested state was not reached in time. Retry.
-- RESOURCE_EXHAUSTED, DEADLINE_EXCEEDED: see port.py, which wraps every call.
+- RESOURCE_EXHAUSTED, DEADLINE_EXCEEDED: see grpc_server.py, which wraps every call.
 """
 
 import asyncio
@@ -26,7 +26,7 @@ from tallystick_ledger.state_rows import KeyRow, Table
 from tallystick_node.clients import access
 from tallystick_node.clients.authentication import Caller, Handler, RawContext, abort
 from tallystick_node.clients.direct_connections import DirectConnections
-from tallystick_node.clients.port import write
+from tallystick_node.clients.grpc_server import write
 from tallystick_node.clients.read_service import ReadService, Work, envelope_message, wait_for_state
 from tallystick_node.limits import STREAM_IDLE_S, STREAM_WINDOW
 from tallystick_node.reading.reads import FoundEnvelope

@@ -9,8 +9,8 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Protocol
 
-from tallystick_node.consensus.chain import ChainTip
-from tallystick_node.storage.rows import HardState, LogEntry
+from tallystick_node.consensus.block_continuity import ChainTip
+from tallystick_node.storage.row_encoding import HardState, LogEntry
 
 
 class Role(StrEnum):

@@ -7,7 +7,7 @@ from pathlib import Path
 import structlog
 
 from tallystick_node.consensus.actions import Alarm, BadBlock, Refused
-from tallystick_node.consensus.evidence import write_evidence
+from tallystick_node.consensus.invalid_block_evidence import write_evidence
 from tallystick_node.limits import ALARM_LOG_INTERVAL_S, LASTING_ALARM_S
 from tallystick_node.metrics import ReplicaMetrics
 

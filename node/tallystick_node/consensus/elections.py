@@ -8,7 +8,7 @@ from typing import Final
 
 from tallystick_core import FrameInfo, RaftCore, RaftMessageType, RaftRole, RaftStatus
 
-from tallystick_node.consensus.chain import Chain
+from tallystick_node.consensus.block_continuity import Chain
 from tallystick_node.consensus.pending_writes import Writes
 from tallystick_node.consensus.stale_replica import LogEnd, StaleReplicaGuard
 

@@ -37,7 +37,7 @@ from typing import Final, Protocol
 from tallystick_core import FrameInfo, RaftCore, RaftFrameError, RaftMessageType
 
 from tallystick_node.consensus.actions import BlockJob, Check
-from tallystick_node.consensus.chain import BlockPlace, Chain, ChainTip, block_place
+from tallystick_node.consensus.block_continuity import BlockPlace, Chain, ChainTip, block_place
 
 Entry = tuple[int, int, int, bytes]
 """A log entry as (index, term, entry type, payload), as in `FrameInfo.entries`."""

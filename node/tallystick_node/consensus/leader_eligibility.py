@@ -31,7 +31,7 @@ from typing import Final, Protocol
 from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.limits import MAX_ID_AHEAD_NS
 from tallystick_node.consensus.actions import Alarm, AlarmKind, Role
-from tallystick_node.consensus.chain import ChainTip
+from tallystick_node.consensus.block_continuity import ChainTip
 from tallystick_node.consensus.membership import RemovalNotice
 from tallystick_node.consensus.stale_replica import (
     LogEnd,

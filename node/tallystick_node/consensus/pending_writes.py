@@ -13,7 +13,7 @@ from itertools import starmap
 from tallystick_core import Ready
 
 from tallystick_node.consensus.actions import Persist
-from tallystick_node.storage.rows import HardState, LogEntry
+from tallystick_node.storage.row_encoding import HardState, LogEntry
 
 Messages = list[tuple[int, bool, bytes]]
 

@@ -46,8 +46,8 @@ from tallystick_node.consensus.actions import (
 )
 from tallystick_node.consensus.alarms import Alarms
 from tallystick_node.consensus.block_check import BlockChecker
+from tallystick_node.consensus.block_continuity import ChainTip
 from tallystick_node.consensus.catch_up_reads import CatchUpReader
-from tallystick_node.consensus.chain import ChainTip
 from tallystick_node.consensus.elections import Timeouts
 from tallystick_node.consensus.leader_eligibility import LeaderEligibility
 from tallystick_node.consensus.persist import Persister

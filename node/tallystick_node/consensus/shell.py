@@ -59,7 +59,7 @@ from tallystick_node.consensus.actions import (
     Role,
     Send,
 )
-from tallystick_node.consensus.chain import Chain, ChainTip, block_place, changes_members
+from tallystick_node.consensus.block_continuity import Chain, ChainTip, block_place, changes_members
 from tallystick_node.consensus.elections import (
     LEADER_MESSAGE_BYTES,
     LEADER_MESSAGES,
@@ -75,7 +75,7 @@ from tallystick_node.consensus.inbox import Append, FutureBlock, Inbox, Passes, 
 from tallystick_node.consensus.pending_writes import Writes
 from tallystick_node.consensus.stale_replica import LogEnd, StaleReplicaGuard
 from tallystick_node.errors import NotLeaderError
-from tallystick_node.storage.rows import LogEntry
+from tallystick_node.storage.row_encoding import LogEntry
 
 _ROLES: Final = {
     RaftRole.LEADER: Role.LEADER,

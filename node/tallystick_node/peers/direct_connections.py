@@ -1,7 +1,7 @@
 """Direct TLS connections that carry length-prefixed messages, without gRPC.
 
 The protocol is described in wire.py. `DirectConnection` is either end of an open connection. `dial`
-opens connections, and port.py accepts them.
+opens connections, and peer_listener.py accepts them.
 """
 
 import asyncio

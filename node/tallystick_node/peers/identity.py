@@ -35,7 +35,7 @@ from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.membership import Member, Membership
 from tallystick_ledger.governance.restore import check_all, lineage, parse_all
-from tallystick_ledger.proofs.notes import Note
+from tallystick_ledger.proofs.signed_notes import Note
 from tallystick_ledger.signing.keys import SigningKey
 from tallystick_node.directory_sync import sync_directory
 from tallystick_node.errors import AlreadyInitialisedError, NotInitialisedError, WrongStoreError

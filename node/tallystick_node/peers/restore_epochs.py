@@ -14,7 +14,7 @@ receives those writes `REPLACED` and exits, provided that:
    restoration, since someone may be testing a backup with copies of the nodes' keys.
 
 If that live cluster were idle, each node would still exit at its next restart. A leader that
-ignores a restoration therefore advances log time past it (`given_up_ns`, writing/ticker.py).
+ignores a restoration therefore advances log time past it (`given_up_ns`, writing/tick_proposer.py).
 """
 
 from pathlib import Path
@@ -28,7 +28,7 @@ from tallystick_ledger.governance.restore import (
     encode_all,
     parse_all,
 )
-from tallystick_ledger.proofs.notes import Note
+from tallystick_ledger.proofs.signed_notes import Note
 from tallystick_node.directory_sync import replace_file
 from tallystick_node.errors import ReplacedError, WrongStoreError
 from tallystick_node.peers.health_probes import HealthProbe

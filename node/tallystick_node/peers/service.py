@@ -1,10 +1,10 @@
 """The server side of the peer protocol, `tallystick.v1.Peer`.
 
-Peer streams are direct TLS connections, or gRPC streams from release 0.1. port.py routes them, and
-inbound_streams.py authenticates them. A stream is read only as fast as the replica accepts its
-frames. While a peer's backlog is too large, reading pauses and TCP blocks the sender. For a direct
-connection, the OS gives up after 15 s (`keep_alive` in direct_connections.py); the peer then
-reconnects and Raft resends the lost messages.
+Peer streams are direct TLS connections, or gRPC streams from release 0.1. peer_listener.py routes
+them, and inbound_streams.py authenticates them. A stream is read only as fast as the replica
+accepts its frames. While a peer's backlog is too large, reading pauses and TCP blocks the sender.
+For a direct connection, the OS gives up after 15 s (`keep_alive` in direct_connections.py); the
+peer then reconnects and Raft resends the lost messages.
 
 A stopped peer with a corrupt log requests single entries (repair.py). A peer that has lost its
 directory sends a signed recovery (node_recovery.py).
@@ -26,7 +26,7 @@ from tallystick_node.peers.health_probes import HealthProbe
 from tallystick_node.peers.identity import NodeIdentity
 from tallystick_node.peers.inbound_streams import InboundStreams, Inlet, Taken
 from tallystick_node.peers.node_recovery import Recoveries
-from tallystick_node.peers.port import PeerPort
+from tallystick_node.peers.peer_listener import PeerPort
 from tallystick_node.peers.wire import (
     BULK,
     CONTROL,
@@ -40,7 +40,7 @@ from tallystick_node.peers.wire import (
     PeerRefusalError,
     Refusal,
 )
-from tallystick_node.storage.rows import KEY_BYTES, index_of_key
+from tallystick_node.storage.row_encoding import KEY_BYTES, index_of_key
 
 _log = structlog.get_logger(__name__)
 

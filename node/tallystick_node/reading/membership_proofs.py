@@ -33,8 +33,8 @@ from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.limits import ID_BYTES
 from tallystick_ledger.proofs import checkpoints
 from tallystick_ledger.proofs.checkpoints import Checkpoint
-from tallystick_ledger.proofs.notes import Note
 from tallystick_ledger.proofs.receipts import SignedReceipt
+from tallystick_ledger.proofs.signed_notes import Note
 from tallystick_ledger.records import decode
 from tallystick_node.admin import previous_keys
 from tallystick_node.directory_sync import replace_file

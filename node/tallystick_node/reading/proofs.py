@@ -1,8 +1,8 @@
 """Builds signed checkpoints, consistency proofs and receipts.
 
-The log tree's hashes are on disk (storage/tree.py), so any past tree size can be signed and proved
-at any time. Nodes do not coordinate. A client that wants all signatures asks each node for the same
-size, and gets the same text with a different signature, unless a node's log has diverged.
+The log tree's hashes are on disk (storage/merkle_tree.py), so any past tree size can be signed and
+proved at any time. Nodes do not coordinate. A client that wants all signatures asks each node for
+the same size, and gets the same text with a different signature, unless a node's log has diverged.
 
 All work runs on one dedicated thread, because a proof takes about a millisecond.
 
@@ -32,10 +32,10 @@ from tallystick_ledger.limits import (
     RECORD_BYTES,
     RESULT_BYTES,
 )
-from tallystick_ledger.proofs import checkpoints, merkle, tiles
+from tallystick_ledger.proofs import checkpoints, merkle, merkle_tiles
 from tallystick_ledger.proofs.leaf import Leaf
-from tallystick_ledger.proofs.notes import Note
 from tallystick_ledger.proofs.receipts import Path, ProvedEffect, SignedReceipt
+from tallystick_ledger.proofs.signed_notes import Note
 from tallystick_node.errors import DamagedLogError, NodeError
 from tallystick_node.fatal_errors import fatal
 from tallystick_node.limits import (
@@ -109,7 +109,7 @@ class Proofs:
         and `old_size` must be from 1 to `size`.
         """
         read = self._store.tree_hashes
-        proof = tiles.consistency_proof
+        proof = merkle_tiles.consistency_proof
         return await self.run(party, lambda: b"".join(proof(read, old_size, size)))
 
     async def receipt(
@@ -160,7 +160,7 @@ class Proofs:
         if log_time_ns is None:
             raise NoSuchTreeError(f"tree size {size} is not at a block boundary")
         self._remember(size, leaf_count)
-        tree = (size, tiles.root(self._store.tree_hashes, size))
+        tree = (size, merkle_tiles.root(self._store.tree_hashes, size))
         note = checkpoints.sign(self._genesis, self._node, self._keys, tree, log_time_ns)
         self._notes[size] = note
         if len(self._notes) > CHECKPOINTS_REMEMBERED:
@@ -179,7 +179,7 @@ class Proofs:
                     f"this node previously signed a log of {signed_size} envelopes and has not "
                     "caught up to that size yet"
                 )
-            if tiles.root(read, signed_size) != root:
+            if merkle_tiles.root(read, signed_size) != root:
                 fatal(
                     "proofs",
                     f"the log of {signed_size} envelopes differs from the one that this node "
@@ -191,7 +191,7 @@ class Proofs:
             self._next_write_s = self._monotonic_s() + CHECKPOINT_WRITE_INTERVAL_S
             leaf_count = self._store.tree_leaf_count()
             # Record the whole tree, so that one sync covers every size up to it.
-            self._store.write_signed_tree(leaf_count, tiles.root(read, leaf_count))
+            self._store.write_signed_tree(leaf_count, merkle_tiles.root(read, leaf_count))
             self._signed_size = leaf_count
 
     def _receipt(
@@ -207,7 +207,7 @@ class Proofs:
         return SignedReceipt(
             leaf=leaf,
             leaf_index=leaf_index,
-            log_path=tuple(tiles.inclusion_proof(self._store.tree_hashes, leaf_index, size)),
+            log_path=tuple(merkle_tiles.inclusion_proof(self._store.tree_hashes, leaf_index, size)),
             record_index=index,
             record=records[start : start + RECORD_BYTES * (1 + conts)],
             record_path=_paths(records, RECORD_BYTES, [index])[0],

@@ -4,7 +4,8 @@ All column families share one write-ahead log (WAL), so a batch across several i
 
 | family | key | value |
 |---|---|---|
-| default | `owner`, `state`, `applied`, `signed`, `peer` ‖ Raft id | see rows.py, tree.py |
+| default | `owner`, `state`, `applied`, `peer` ‖ Raft id | see row_encoding.py |
+|  | `signed` | see merkle_tree.py |
 |  | `history` | the history index's catalogue, see history.py |
 |  | `sealed`, `segment` ‖ first index | the sealed log, see sealed_log.py |
 |  | `step`, `proof` ‖ sequence number | see membership_changes.py |
@@ -15,7 +16,7 @@ All column families share one write-ahead log (WAL), so a batch across several i
 | ids | largest id ‖ smallest id ‖ log index | run of consumed ids |
 | history | see history.py | page of postings |
 | names | see names.py | name |
-| tree | see tree.py | hashes |
+| tree | see merkle_tree.py | hashes |
 | operators | see operator_index.py | operator of an envelope |
 
 The options are based on measurements: large write buffers, direct I/O for flushes (page cache
@@ -74,7 +75,7 @@ from tallystick_node.limits import (
     TABLE_WRITE_BUFFER_BYTES,
 )
 from tallystick_node.storage.indexes import Index, must_rebuild, note_damage
-from tallystick_node.storage.rows import index_key
+from tallystick_node.storage.row_encoding import index_key
 
 INDEXES: Final = ("applied", "sequence", "ids", "history", "names", "tree", "operators")
 FAMILIES: Final = ("log", "meta", *INDEXES)

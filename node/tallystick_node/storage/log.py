@@ -31,7 +31,7 @@ from tallystick_node.errors import DamagedLogError
 from tallystick_node.fatal_errors import fatal
 from tallystick_node.limits import READ_CHUNK_BYTES, SEALED_ROWS_BYTES
 from tallystick_node.storage.database import Database
-from tallystick_node.storage.rows import (
+from tallystick_node.storage.row_encoding import (
     EntryMeta,
     HardState,
     LogEntry,

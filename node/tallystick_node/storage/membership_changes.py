@@ -18,7 +18,7 @@ from rocksdict import WriteBatch
 
 from tallystick_node.fatal_errors import fatal
 from tallystick_node.storage.database import Database
-from tallystick_node.storage.rows import KEY_BYTES, index_key, index_of_key
+from tallystick_node.storage.row_encoding import KEY_BYTES, index_key, index_of_key
 
 _STEP: Final = b"step"
 _PROOF: Final = b"proof"

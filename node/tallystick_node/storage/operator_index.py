@@ -17,11 +17,11 @@ from rocksdict import WriteBatch
 from tallystick_ledger.limits import ID_BYTES
 from tallystick_node.fatal_errors import fatal
 from tallystick_node.storage.database import Database
-from tallystick_node.storage.rows import index_key, index_of_key
+from tallystick_node.storage.row_encoding import index_key, index_of_key
 
 _ENVELOPE: Final = b"\x00"
 _COMPLETE: Final = b"\x01"
-# A row of consumed ids (derived.py): envelope id, principal, first sequence number.
+# A row of consumed ids (derived_rows.py): envelope id, principal, first sequence number.
 _ID_ROW_BYTES: Final = 40
 _PRINCIPAL: Final = 16
 _SEQUENCE: Final = slice(32, 40)

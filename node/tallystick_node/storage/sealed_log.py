@@ -24,7 +24,13 @@ from rocksdict import WriteBatch
 
 from tallystick_node.errors import DamagedLogError
 from tallystick_node.storage.database import Database
-from tallystick_node.storage.rows import LogEntry, checked, checksum, index_key, index_of_key
+from tallystick_node.storage.row_encoding import (
+    LogEntry,
+    checked,
+    checksum,
+    index_key,
+    index_of_key,
+)
 from tallystick_node.storage.segments import (
     NO_SEGMENT,
     Runs,

@@ -38,7 +38,7 @@ from tallystick_ledger.limits import BLOCK_HEADER_BYTES, MAX_BLOCK_BODY_BYTES
 from tallystick_node.directory_sync import private, sync_directory
 from tallystick_node.errors import DamagedLogError
 from tallystick_node.limits import CHECKPOINT_SYNC_BYTES, READ_CHUNK_BYTES, SEGMENT_CHUNK_BYTES
-from tallystick_node.storage.rows import LogEntry
+from tallystick_node.storage.row_encoding import LogEntry
 
 try:  # isal compresses six times faster than zlib, but has no wheels for rare CPUs
     from isal.isal_zlib import compress

@@ -34,12 +34,12 @@ from tallystick_node.errors import (
 from tallystick_node.fatal_errors import fatal
 from tallystick_node.limits import WRITE_TURNS
 from tallystick_node.storage.database import Database
-from tallystick_node.storage.derived import APPLIED_KEY, DerivedRows
+from tallystick_node.storage.derived_rows import APPLIED_KEY, DerivedRows
 from tallystick_node.storage.disk_space import DiskSpace, make_room_to_open
 from tallystick_node.storage.history import HistoryRows
 from tallystick_node.storage.indexes import clear_rebuild_marker, must_rebuild
 from tallystick_node.storage.log import STATE_KEY, LogRows, check_log
-from tallystick_node.storage.rows import (
+from tallystick_node.storage.row_encoding import (
     HardState,
     OwnerRow,
     Recovered,

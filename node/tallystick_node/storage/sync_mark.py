@@ -22,7 +22,7 @@ from pathlib import Path
 from typing import Final, Self
 
 from tallystick_node.errors import DamagedLogError, NotInitialisedError
-from tallystick_node.storage.rows import checked, checksum
+from tallystick_node.storage.row_encoding import checked, checksum
 
 MARK_FILE: Final = "SYNCED"
 _MARK: Final = struct.Struct("<4sQ")

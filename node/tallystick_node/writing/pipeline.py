@@ -60,7 +60,7 @@ from tallystick_node.limits import (
 )
 from tallystick_node.metrics import WritePathMetrics
 from tallystick_node.writing.group_commit import GroupCommit
-from tallystick_node.writing.payers import Budget, find_payer
+from tallystick_node.writing.quota_enforcement import Budget, find_payer
 from tallystick_node.writing.responses import (
     NOTHING_ORDERED,
     OUTCOME,

@@ -11,7 +11,7 @@ from tests.external.test_usage_prices import EXPECTED, READ
 
 from tallystick.cli.commands.prices import app
 from tallystick.prices import Action, PriceCatalog, import_book, parse_usage
-from tallystick.prices.genai import meter_of
+from tallystick.prices.genai_prices_import import meter_of
 from tallystick.prices.litellm_fields import Field, classify
 from tallystick.prices.meters import BY_LABEL
 

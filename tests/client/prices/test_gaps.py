@@ -22,8 +22,8 @@ from tallystick.prices import (
     parse_usage,
 )
 from tallystick.prices.errors import UnpricedReason
-from tallystick.prices.ledger import LedgerCard, Names, ledger_card, names_wanted
-from tallystick.prices.lines import ANY
+from tallystick.prices.ledger_records import LedgerCard, Names, ledger_card, names_wanted
+from tallystick.prices.price_lines import ANY
 from tallystick_ledger.ids import NameId
 
 PLAIN = {"input_cost_per_token": 1e-6, "output_cost_per_token": 4e-6}

@@ -6,9 +6,9 @@ import pytest
 
 from tallystick.errors import InvalidArgument
 from tallystick.prices import ANY, Meter, PriceLine
-from tallystick.prices.card import Card
-from tallystick.prices.ledger import Names, ledger_card
-from tallystick.prices.lines import STANDARD
+from tallystick.prices.ledger_records import Names, ledger_card
+from tallystick.prices.price_lines import STANDARD
+from tallystick.prices.rate_card import Card
 from tallystick_ledger.ids import NameId
 
 

@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tallystick.prices.errors import BookUnreadable
-from tallystick.prices.literals import Exact, Literal, Repair, parse_json, parse_number, repair
+from tallystick.prices.json_numbers import Exact, Literal, Repair, parse_json, parse_number, repair
 
 PER_PIECE = 15
 

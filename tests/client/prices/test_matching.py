@@ -5,8 +5,8 @@ import time
 import pytest
 
 from tallystick.prices import PriceCatalog, parse_usage
-from tallystick.prices.literals import Json
-from tallystick.prices.matching import ModelRules, RuleUnreadable, parse_rule
+from tallystick.prices.json_numbers import Json
+from tallystick.prices.model_name_matching import ModelRules, RuleUnreadable, parse_rule
 
 
 @pytest.mark.parametrize(

@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tallystick.prices.errors import LineReason, LineRefused
-from tallystick.prices.windows import ALWAYS, WHOLE_WEEK, WeekSet, Window, minute_of_week
+from tallystick.prices.time_windows import ALWAYS, WHOLE_WEEK, WeekSet, Window, minute_of_week
 
 DAY, WEEK = 1_440, 10_080
 

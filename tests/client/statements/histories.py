@@ -10,7 +10,7 @@ from tests.differential.generators.blocks import random_block
 from tests.differential.population import World, first_block, random_genesis
 
 from tallystick.reading.history import HistoryRecord
-from tallystick_ledger.citations import Postings
+from tallystick_ledger.cited_payments import Postings
 from tallystick_ledger.codes import Code
 from tallystick_ledger.encoding.block import Block
 from tallystick_ledger.encoding.envelope import Envelope

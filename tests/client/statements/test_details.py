@@ -5,8 +5,8 @@ from types import SimpleNamespace
 from typing import Any
 
 from tallystick.cli.commands.statement import BREAKDOWNS, _lines, _names_in
-from tallystick.cli.support.period import texts_of
 from tallystick.cli.support.record_descriptions import Names
+from tallystick.cli.support.report_period import texts_of
 from tallystick.statements.posting import Authority, Posting, Side
 from tallystick.statements.statement import Columns, Consumed, Statement, break_down
 from tallystick.texts.address_book import AccountEntry, AddressBook

@@ -15,7 +15,7 @@ from tests.client.statements.histories import random_ledger
 from tests.client.statements.test_projection import END_NS, project
 
 from tallystick.errors import ConfigurationError, InvalidArgument
-from tallystick.statements import focus, table
+from tallystick.statements import finops_focus_export, table
 from tallystick.statements.posting import Authority, Posting, Side
 from tallystick.statements.table import Exported
 from tallystick.statements.usage import Usage
@@ -160,7 +160,7 @@ def test_without_pyarrow_the_extra_is_named(
 def focus_rows(tmp_path: Path, *postings: Posting) -> list[dict[str, str | None]]:
     path = tmp_path / "focus.csv"
     names = bytes.hex, lambda _: "Example Ltd", {b"\x0e" * 16: "m-large"}.__getitem__
-    focus.write_focus(path, [exported(*postings)], *names, "Inference")
+    finops_focus_export.write_focus(path, [exported(*postings)], *names, "Inference")
     with path.open() as file:
         return [{key: value or None for key, value in row.items()} for row in csv.DictReader(file)]
 
@@ -199,7 +199,7 @@ def test_charge_and_billing_periods(tmp_path: Path) -> None:
 
 def test_focus_takes_national_currencies_only(tmp_path: Path) -> None:
     with pytest.raises(InvalidArgument, match="TOK is not an ISO 4217 code"):
-        focus.write_focus(
+        finops_focus_export.write_focus(
             tmp_path / "focus.csv",
             [exported(POSTING, unit="TOK")],
             bytes.hex,
@@ -213,7 +213,7 @@ def test_focus_takes_national_currencies_only(tmp_path: Path) -> None:
 @pytest.mark.parametrize("steps", [0, 1, 10, 999, 10**9, 2**128 - 1])
 @pytest.mark.parametrize("exponent", [0, 1, 9, 18])
 def test_costs_are_exact(steps: int, exponent: int) -> None:
-    text = focus.decimal_text(steps, exponent)
+    text = finops_focus_export.decimal_text(steps, exponent)
     assert Decimal(text) == Decimal(steps).scaleb(-exponent) or steps > 10**27
     whole, fraction = text.split(".")
     assert int(whole) * 10**18 + int(fraction.ljust(18, "0")) == steps * 10 ** (18 - exponent)

@@ -17,7 +17,7 @@ from tests.client.statements.test_export import MIDYEAR_NS, POSTING, USAGE, expo
 from tests.client.statements.test_projection import END_NS, project
 
 from tallystick.errors import InvalidArgument
-from tallystick.statements import focus
+from tallystick.statements import finops_focus_export
 from tallystick.statements.invoice import write_invoice
 from tallystick.statements.posting import Posting, Side
 from tallystick.statements.table import (
@@ -158,7 +158,7 @@ def test_exports_at_the_same_time_lose_nothing(tmp_path: Path) -> None:
 
 def focus_rows(path: Path, of: Exported, zone: tzinfo = UTC, *, daily: bool = False) -> Any:
     names = NAMES.account, NAMES.principal, NAMES.name
-    focus.write_focus(path, [of], *names, "Inference", zone=zone, is_daily=daily)
+    finops_focus_export.write_focus(path, [of], *names, "Inference", zone=zone, is_daily=daily)
     return read(path)
 
 

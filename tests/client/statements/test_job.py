@@ -13,11 +13,11 @@ from tests.client.statements.test_projection import project
 
 from tallystick.cli.commands.export import Format, _Job, _Providers
 from tallystick.cli.support.address_book import AddressBook
-from tallystick.cli.support.period import Period, period_of
+from tallystick.cli.support.report_period import Period, period_of
 from tallystick.cli.support.session import Measure
 from tallystick.errors import InvalidArgument
-from tallystick.reading.market import RegisteredName
-from tallystick.statements.projection import Projection
+from tallystick.reading.price_comparison import RegisteredName
+from tallystick.statements.sqlite_projection import Projection
 from tallystick.statements.table import Reader
 from tallystick.texts.timestamps import LAST_NS
 from tallystick_ledger.ids import AccountId, NameId, PrincipalId

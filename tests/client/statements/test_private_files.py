@@ -4,7 +4,7 @@ import stat
 from pathlib import Path
 
 from tallystick.statements.csv_files import write_rows
-from tallystick.statements.projection import Projection
+from tallystick.statements.sqlite_projection import Projection
 from tallystick_ledger.ids import LedgerId
 
 

@@ -12,7 +12,7 @@ from tests.client.statements.histories import Told, random_ledger
 from tallystick.errors import ConfigurationError
 from tallystick.reading.history import HistoryRecord
 from tallystick.statements.posting import MOVE_NOTHING, OF_EFFECTS, OF_RECORDS, Side
-from tallystick.statements.projection import Projection, ProjectionDamaged
+from tallystick.statements.sqlite_projection import Projection, ProjectionDamaged
 from tallystick.statements.statement import Columns
 from tallystick_ledger.ids import AccountId, LedgerId, PrincipalId, UnitId
 from tallystick_ledger.records import Kind

@@ -10,11 +10,11 @@ from tests.client.statements.histories import Told, random_ledger
 from tests.client.statements.test_projection import END_NS, project
 
 from tallystick.resources.grants import GrantState
-from tallystick.statements.focus import is_charge
+from tallystick.statements.finops_focus_export import is_charge
+from tallystick.statements.grant_report import GrantReport, report_of, with_passed
 from tallystick.statements.posting import GIVES_BACK, Authority, Posting, Side
-from tallystick.statements.projection import Projection
+from tallystick.statements.sqlite_projection import Projection
 from tallystick.statements.statement import Columns
-from tallystick.statements.subsidy import GrantReport, report_of, with_passed
 from tallystick_ledger.ids import (
     AccountId,
     Amount,

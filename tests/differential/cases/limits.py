@@ -15,7 +15,7 @@ from tests.differential.cases.catalog import (
 
 from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import LedgerId
-from tallystick_ledger.zones import zone_id
+from tallystick_ledger.time_zones import zone_id
 
 DAY_S: Final = 86_400
 ZONE_NAME: Final = "Asia/Shanghai"

@@ -5,7 +5,7 @@ from tests.differential.generators.draft import Draft, some_reference
 from tests.differential.generators.prices import names, price_of
 from tests.differential.population import MAX_U128, SECOND_NS
 
-from tallystick_ledger.citations import Citation
+from tallystick_ledger.cited_payments import Citation
 from tallystick_ledger.ids import NO_ID
 from tallystick_ledger.limits import CORRECTION_WINDOW_NS, MIN_DISPUTE_NS
 from tallystick_ledger.records import NameKind

@@ -5,11 +5,11 @@ from dataclasses import replace
 
 import pytest
 
-from tallystick_ledger.spec import metering, reserving
+from tallystick_ledger.spec import hold_lifecycle, reserving
 
 
 def a_capture_may_name_any_destination(patch: pytest.MonkeyPatch) -> None:
-    right = metering.capture
+    right = hold_lifecycle.capture
 
     def capture(state, place, record):
         row = state.destinations.get(record.hold)
@@ -17,11 +17,11 @@ def a_capture_may_name_any_destination(patch: pytest.MonkeyPatch) -> None:
             record = replace(record, destination=row.destination)
         return right(state, place, record)
 
-    patch.setattr(metering, "capture", capture)
+    patch.setattr(hold_lifecycle, "capture", capture)
 
 
 def a_replay_may_name_another_delivery(patch: pytest.MonkeyPatch) -> None:
-    right = metering.capture
+    right = hold_lifecycle.capture
 
     def capture(state, place, record):
         row = state.destinations.get(record.hold)
@@ -29,7 +29,7 @@ def a_replay_may_name_another_delivery(patch: pytest.MonkeyPatch) -> None:
             record = replace(record, delivered=row.delivered)
         return right(state, place, record)
 
-    patch.setattr(metering, "capture", capture)
+    patch.setattr(hold_lifecycle, "capture", capture)
 
 
 def grants_pay_for_other_ledgers(patch: pytest.MonkeyPatch) -> None:

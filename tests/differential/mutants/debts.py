@@ -8,7 +8,7 @@ from tests.differential.mutants import schedules
 
 from tallystick_ledger.ids import Amount, HoldId
 from tallystick_ledger.records import Overrun
-from tallystick_ledger.spec import amounts, debts, metering, spending
+from tallystick_ledger.spec import amounts, debts, hold_lifecycle, spending
 from tallystick_ledger.spec.state import State
 from tallystick_ledger.state_rows import ClaimRow, ClaimStatus, HoldRow, TermsRow
 
@@ -71,7 +71,7 @@ def what_expires_on_debt_comes_back_at_once(patch: pytest.MonkeyPatch) -> None:
             original(state, pin, rest)
 
     original = spending.reduce_held_usage
-    patch.setattr(metering, "reduce_held_usage", reduce_held_usage)
+    patch.setattr(hold_lifecycle, "reduce_held_usage", reduce_held_usage)
 
 
 DEBT_MUTANTS: tuple[Callable[[pytest.MonkeyPatch], None], ...] = (

@@ -5,18 +5,18 @@ from collections.abc import Callable, Sequence
 import pytest
 from tests.differential.mutants import schedules
 
-from tallystick_ledger.citations import Citation
+from tallystick_ledger.cited_payments import Citation
 from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import AccountId, Amount, GrantId, TimestampNs, grant_account
 from tallystick_ledger.results import Effect
-from tallystick_ledger.spec import accounts, corrections, grants, shares
+from tallystick_ledger.spec import accounts, corrections, grant_shares, grants
 from tallystick_ledger.spec.refusal import require
 from tallystick_ledger.spec.state import State
 from tallystick_ledger.state_rows import AccountFlags, AccountRow, GrantRow
 
 
 def grants_pay_for_anything(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(shares, "_is_earmarked", lambda *_: True)
+    patch.setattr(grant_shares, "_is_earmarked", lambda *_: True)
 
 
 def grants_pay_by_age(patch: pytest.MonkeyPatch) -> None:
@@ -32,7 +32,7 @@ def shares_are_rounded_up(patch: pytest.MonkeyPatch) -> None:
             amount, whole = amount - taken, whole - part
         return falls
 
-    patch.setattr(shares, "split", split)
+    patch.setattr(grant_shares, "split", split)
 
 
 def refunds_are_the_payers(patch: pytest.MonkeyPatch) -> None:
@@ -74,7 +74,7 @@ def grants_that_are_over_keep_what_holds_free(patch: pytest.MonkeyPatch) -> None
 
 
 def relations_do_not_count(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(shares, "_are_related", lambda *_: False)
+    patch.setattr(grant_shares, "_are_related", lambda *_: False)
 
 
 GRANT_MUTANTS: tuple[Callable[[pytest.MonkeyPatch], None], ...] = (

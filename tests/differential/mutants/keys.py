@@ -9,14 +9,22 @@ from dataclasses import replace
 import pytest
 
 from tallystick_ledger.ids import PublicKey
-from tallystick_ledger.spec import channels, debts, key_eviction, metering, quotes, shares, spending
+from tallystick_ledger.spec import (
+    channels,
+    debts,
+    grant_shares,
+    hold_lifecycle,
+    key_eviction,
+    quotes,
+    spending,
+)
 from tallystick_ledger.spec.signer import Place
 from tallystick_ledger.spec.state import State
 from tallystick_ledger.state_rows import HoldRow, KeyRow, TermsRow
 
 
 def a_suspended_owner_captures(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(metering, "check_not_suspended_self_payment", lambda *_: None)
+    patch.setattr(hold_lifecycle, "check_not_suspended_self_payment", lambda *_: None)
 
 
 def a_suspended_owner_redeems(patch: pytest.MonkeyPatch) -> None:
@@ -24,7 +32,7 @@ def a_suspended_owner_redeems(patch: pytest.MonkeyPatch) -> None:
 
 
 def grants_of_a_suspended_account_go_on(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(shares, "_is_kept", lambda *_: False)
+    patch.setattr(grant_shares, "_is_kept", lambda *_: False)
 
 
 def channels_outlive_their_keys(patch: pytest.MonkeyPatch) -> None:

@@ -5,13 +5,13 @@ from dataclasses import replace
 
 import pytest
 
-from tallystick_ledger import zones
+from tallystick_ledger import time_zones
 from tallystick_ledger.ids import Amount, PublicKey
 from tallystick_ledger.spec import (
     delegation,
+    hold_lifecycle,
     key_chains,
     limits,
-    metering,
     registry,
     signer,
     spending,
@@ -45,11 +45,11 @@ def it_comes_back_to_any_window(patch: pytest.MonkeyPatch) -> None:
 
 
 def what_is_paid_stays_on_hold(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(metering, "reduce_held_usage", lambda *_: None)
+    patch.setattr(hold_lifecycle, "reduce_held_usage", lambda *_: None)
 
 
 def days_are_those_of_utc(patch: pytest.MonkeyPatch) -> None:
-    original = zones.window_end_ns
+    original = time_zones.window_end_ns
 
     def window_end_ns(timestamp_ns: int, _: object, *, is_month: bool) -> int | None:
         return original(timestamp_ns, None, is_month=is_month)

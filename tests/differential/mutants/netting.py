@@ -49,7 +49,7 @@ def strangers_may_owe(patch: pytest.MonkeyPatch) -> None:
     def check_between(_: State, debit: AccountRow, credit: AccountRow) -> None:
         require(debit.unit == credit.unit, Code.UNIT_MISMATCH)
 
-    patch.setattr("tallystick_ledger.spec.money.check_between", check_between)
+    patch.setattr("tallystick_ledger.spec.transfer.check_between", check_between)
 
 
 NETTING_MUTANTS: tuple[Callable[[pytest.MonkeyPatch], None], ...] = (

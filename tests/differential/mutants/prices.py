@@ -9,7 +9,7 @@ from tests.differential.mutants import schedules
 from tallystick_ledger import pricing
 from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import Amount, NameId
-from tallystick_ledger.spec import card_pricing, cards, mandates, metering, quotes
+from tallystick_ledger.spec import card_pricing, cards, hold_lifecycle, mandates, quotes
 from tallystick_ledger.spec.refusal import require
 from tallystick_ledger.state_rows import CardRow, HoldRow, MandateRow, PriceLineRow, TermsRow
 
@@ -94,7 +94,7 @@ def quotes_have_no_cap(patch: pytest.MonkeyPatch) -> None:
 
 
 def extended_holds_are_not_agreed(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(metering, "_quote_of", lambda *_: None)
+    patch.setattr(hold_lifecycle, "_quote_of", lambda *_: None)
 
 
 def quotes_never_expire(patch: pytest.MonkeyPatch) -> None:

@@ -5,7 +5,7 @@ from collections.abc import Callable
 import pytest
 
 from tallystick_ledger.codes import Code
-from tallystick_ledger.spec import money, reserving
+from tallystick_ledger.spec import reserving, transfer
 from tallystick_ledger.spec.refusal import require
 from tallystick_ledger.spec.signer import Place
 from tallystick_ledger.spec.state import State
@@ -22,7 +22,7 @@ def an_order_changes_no_cap(patch: pytest.MonkeyPatch) -> None:
             count = state.references.count(place.principal)
             require(count < state.genesis.caps.references, Code.CAP_EXCEEDED)
 
-    for module in (money, reserving):
+    for module in (transfer, reserving):
         patch.setattr(module, "check_reference_cap", check)
 
 

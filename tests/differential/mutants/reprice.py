@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import pytest
 
-from tallystick_ledger.citations import Citation
+from tallystick_ledger.cited_payments import Citation
 from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import Amount, CardId, SequenceNumber
 from tallystick_ledger.spec import corrections

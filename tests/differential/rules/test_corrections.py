@@ -8,8 +8,8 @@ from tests.differential.book import SECOND_NS, Book, MakeEngine
 from tests.differential.builders import raw
 from tests.differential.engines import KernelEngine, SpecEngine
 
-from tallystick_ledger.citations import Citation, CitationError
-from tallystick_ledger.citations import cited_sequences as cited_by_the_page
+from tallystick_ledger.cited_payments import Citation, CitationError
+from tallystick_ledger.cited_payments import cited_sequences as cited_by_the_page
 from tallystick_ledger.codes import Code
 from tallystick_ledger.encoding.block import Block
 from tallystick_ledger.ids import Amount, SequenceNumber

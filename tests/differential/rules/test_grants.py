@@ -10,7 +10,7 @@ from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import NO_ID
 from tallystick_ledger.limits import CORRECTION_WINDOW_NS
 from tallystick_ledger.results import Cause
-from tallystick_ledger.spec.shares import split
+from tallystick_ledger.spec.grant_shares import split
 from tallystick_ledger.state_rows import AccountFlags, GrantStatus
 
 

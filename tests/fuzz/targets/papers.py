@@ -13,9 +13,9 @@ from tallystick.errors import InvalidArgument, ProtocolError
 from tallystick.off_ledger.exchange_quotes import ExchangeQuote
 from tallystick.off_ledger.quotes import Quote
 from tallystick.off_ledger.vouchers import Voucher
-from tallystick.reading.reads import decode_rows
+from tallystick.reading.read_requests import decode_rows
 from tallystick_ledger import limits, records
-from tallystick_ledger.encoding.cont import cont_hash
+from tallystick_ledger.encoding.continuation_records import cont_hash
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.records import Kind
 from tallystick_ledger.state_rows import ROW_TYPES

@@ -14,8 +14,8 @@ from tests.ledger.receipt_samples import GENESIS, receipt
 
 from tallystick_ledger.errors import ProofError
 from tallystick_ledger.proofs.checkpoints import Checkpoint, check
-from tallystick_ledger.proofs.notes import Note, NoteKey
 from tallystick_ledger.proofs.receipts import SignedReceipt
+from tallystick_ledger.proofs.signed_notes import Note, NoteKey
 
 SAMPLES: Final = tuple(receipt(index) for index in range(3))
 _LINES: Final = tuple(sample.encode().split("\n") for sample in SAMPLES)

@@ -8,7 +8,7 @@ from tests.simulator.faults.planting import planted
 from tests.simulator.scenes import elections
 
 from tallystick_node.consensus import shell
-from tallystick_node.consensus.chain import Chain
+from tallystick_node.consensus.block_continuity import Chain
 from tallystick_node.consensus.shell import Consensus
 
 

@@ -9,7 +9,7 @@ from tallystick_core import ReadNotReady
 from tests.simulator.faults.planting import planted
 from tests.simulator.scenes import programs, reads
 
-from tallystick.reading.reads import Reader
+from tallystick.reading.read_requests import Reader
 from tallystick.transport.nodes import Node
 from tallystick_ledger.signing.keys import SigningKey
 from tallystick_node.consensus.read_index import ReadBatcher

@@ -16,7 +16,7 @@ from tallystick_node.storage import Recovered, Store, log
 from tallystick_node.storage.disk_monitor import DiskMonitor
 from tallystick_node.storage.disk_space import DiskSpace
 from tallystick_node.storage.log import LogRows
-from tallystick_node.storage.rows import LogEntry
+from tallystick_node.storage.row_encoding import LogEntry
 from tallystick_node.storage.sync_mark import SyncMark
 
 

@@ -7,15 +7,15 @@ from tests.simulator.faults.planting import planted
 from tests.simulator.scenes import answers, clocks, liars, programs
 
 from tallystick.holding.reservation import Hold
-from tallystick.reading.confirmation import Confirmer
+from tallystick.reading.second_node_confirmation import Confirmer
 from tallystick.transport.direct_connection import DirectConnection
 from tallystick.transport.nodes import NodePool
-from tallystick.transport.outcomes import Waiting
+from tallystick.transport.submit_outcomes import Waiting
 from tallystick_node.storage import Store
 from tallystick_node.writing import duplicate_lookup, pipeline
 from tallystick_node.writing.duplicate_lookup import DuplicateLookup
 from tallystick_node.writing.submission import Proposed, Submission
-from tallystick_node.writing.ticker import Ticker
+from tallystick_node.writing.tick_proposer import Ticker
 
 
 @planted(says="does not have payment", scene=answers.many_pay_at_once)

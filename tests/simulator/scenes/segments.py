@@ -6,7 +6,7 @@ from unittest.mock import patch
 from tests.simulator.simulation import Simulation
 
 from tallystick_node.applying import apply
-from tallystick_node.applying.sealer import Sealer
+from tallystick_node.applying.segment_writer import Sealer
 
 
 async def old_log_is_sealed(simulation: Simulation) -> None:

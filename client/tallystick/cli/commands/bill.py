@@ -11,7 +11,8 @@ from tallystick.cli.support.amounts import format_amount
 from tallystick.cli.support.formatting import counted
 from tallystick.cli.support.options import Options
 from tallystick.cli.support.output import CommandFailed, Report, Table
-from tallystick.cli.support.period import (
+from tallystick.cli.support.record_descriptions import Names
+from tallystick.cli.support.report_period import (
     RebuildOption,
     ZoneOption,
     accounts_of,
@@ -20,12 +21,11 @@ from tallystick.cli.support.period import (
     projection,
     texts_of,
 )
-from tallystick.cli.support.record_descriptions import Names
 from tallystick.cli.support.session import Session
 from tallystick.errors import InvalidArgument
 from tallystick.prices.meters import BY_LABEL
 from tallystick.statements.bills import Bill, bills_of, purchases_of
-from tallystick.statements.sync import compare
+from tallystick.statements.projection_sync import compare
 from tallystick.texts.timestamps import in_zone, parse_zone
 from tallystick_ledger.ids import AccountId
 

@@ -5,18 +5,10 @@ from typing import Annotated, Any, Final
 
 import typer
 
-from tallystick.cli.support.card_checks import (
-    NS_PER_S,
-    change_notes,
-    check_doubts,
-    gap_notes,
-    notice,
-    odd_names,
-)
 from tallystick.cli.support.ids import id_of
 from tallystick.cli.support.options import MAX_SECONDS, Options
 from tallystick.cli.support.output import CommandFailed, Report, Table, fields_of
-from tallystick.cli.support.price_advice import advised
+from tallystick.cli.support.price_lookup_errors import advised
 from tallystick.cli.support.price_options import (
     BOOK_HELP,
     FreeZerosOption,
@@ -25,11 +17,19 @@ from tallystick.cli.support.price_options import (
     format_instant,
     open_source,
 )
+from tallystick.cli.support.rate_card_checks import (
+    NS_PER_S,
+    change_notes,
+    check_doubts,
+    gap_notes,
+    notice,
+    odd_names,
+)
 from tallystick.cli.support.session import Session
 from tallystick.errors import InvalidArgument
 from tallystick.prices import ANY, ImportPolicy, Meter, Seller
-from tallystick.prices.windows import ALWAYS, Window
-from tallystick.reading.market import SOLD_AS, ListedCard, providers_of
+from tallystick.prices.time_windows import ALWAYS, Window
+from tallystick.reading.price_comparison import SOLD_AS, ListedCard, providers_of
 from tallystick.resources.cards import DEFAULT_NOTICE_S
 from tallystick.resources.price_lists import NO_CARD, PublishedCard, models_of
 from tallystick_ledger.ids import CardId

@@ -13,7 +13,7 @@ from tallystick.texts.text_files import write_text
 from tallystick_ledger.errors import ProofError, SavedTextError
 from tallystick_ledger.governance.members_file import History
 from tallystick_ledger.proofs.checkpoints import Endorsement
-from tallystick_ledger.proofs.notes import Note
+from tallystick_ledger.proofs.signed_notes import Note
 
 app = typer.Typer(help="Save a signed checkpoint and verify the log against it.")
 

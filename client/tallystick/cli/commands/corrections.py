@@ -10,7 +10,7 @@ import typer
 from tallystick.building.references import resolve_idempotency_key
 from tallystick.cli.commands.card import read_card
 from tallystick.cli.support.amounts import AmountCommand
-from tallystick.cli.support.charges import Bills, places_of
+from tallystick.cli.support.charge_descriptions import Bills, places_of
 from tallystick.cli.support.cited_records import charge_at, cited_account
 from tallystick.cli.support.formatting import counted, span
 from tallystick.cli.support.ids import id_of

@@ -11,7 +11,7 @@ import typer
 
 from tallystick.cli.support.options import Options
 from tallystick.cli.support.output import CommandFailed
-from tallystick.cli.support.period import (
+from tallystick.cli.support.report_period import (
     AccountsOption,
     FromOption,
     Period,
@@ -29,12 +29,12 @@ from tallystick.cli.support.period import (
 )
 from tallystick.cli.support.session import Session
 from tallystick.errors import ConfigurationError, InvalidArgument
-from tallystick.reading.market import SOLD_AS, RegisteredName, providers_of
-from tallystick.statements import focus
+from tallystick.reading.price_comparison import SOLD_AS, RegisteredName, providers_of
+from tallystick.statements import finops_focus_export
 from tallystick.statements.invoice import write_invoice
 from tallystick.statements.posting import Posting
-from tallystick.statements.projection import Projection
-from tallystick.statements.sync import compare
+from tallystick.statements.projection_sync import compare
+from tallystick.statements.sqlite_projection import Projection
 from tallystick.statements.table import (
     Exported,
     Names,
@@ -175,7 +175,7 @@ class _Job:
             if kind is Format.INVOICE:
                 return write_invoice(paths[0], exported, names, zone=zone, reader=reader), 0
             owner_name = self.opened.book.principal_name
-            count = focus.write_focus(
+            count = finops_focus_export.write_focus(
                 paths[0],
                 exported,
                 names.account,
@@ -238,7 +238,7 @@ class _Job:
         postings = [posting for of in self._exported() for posting in of.postings]
         if not postings:
             return " Nothing was booked in this period."
-        earned = [each for each in postings if focus.is_earned(each)]
+        earned = [each for each in postings if finops_focus_export.is_earned(each)]
         if earned:
             return (
                 f" FOCUS exports are for payers, but these accounts were paid ({len(earned)} "

@@ -23,13 +23,13 @@ from tallystick.cli.support.options import (
     UniqueOption,
 )
 from tallystick.cli.support.output import CommandFailed, Report, Table, age, fields_of, steps_of
-from tallystick.cli.support.period import RebuildOption, projection
 from tallystick.cli.support.posted_records import read_back
+from tallystick.cli.support.report_period import RebuildOption, projection
 from tallystick.cli.support.session import Session
 from tallystick.errors import InvalidArgument
 from tallystick.keys.keyfile import Signer
 from tallystick.resources.grants import GrantState
-from tallystick.statements.subsidy import Gathered, GrantReport, gather
+from tallystick.statements.grant_report import Gathered, GrantReport, gather
 from tallystick_ledger.ids import NO_ID, AccountId, GrantId, ListId, PrincipalId, grant_account
 from tallystick_ledger.limits import RATIO_UNITS
 from tallystick_ledger.records import Grant

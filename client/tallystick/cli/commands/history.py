@@ -15,11 +15,10 @@ from typing import Annotated, Any
 import typer
 
 from tallystick.building.references import reference_number
-from tallystick.cli.support.charges import Bills
+from tallystick.cli.support.charge_descriptions import Bills
 from tallystick.cli.support.formatting import counted
 from tallystick.cli.support.options import Options
 from tallystick.cli.support.output import Table, print_json
-from tallystick.cli.support.period import ZoneOption, period_of
 from tallystick.cli.support.posted_records import readable_record
 from tallystick.cli.support.record_descriptions import (
     ESTIMATE,
@@ -32,6 +31,7 @@ from tallystick.cli.support.record_descriptions import (
     refused,
 )
 from tallystick.cli.support.record_fields import RawOption, plain_effect, plain_fields, text_of
+from tallystick.cli.support.report_period import ZoneOption, period_of
 from tallystick.cli.support.session import Session
 from tallystick.errors import InvalidArgument
 from tallystick.limits import MAX_PAGE_RECORDS
@@ -39,7 +39,7 @@ from tallystick.reading.history import HistoryFilter, HistoryRecord, Outcome
 from tallystick.statements.posting import OF_RECORDS
 from tallystick.texts.timestamps import format_instant
 from tallystick_ledger.codes import Code
-from tallystick_ledger.config.documents import did_you_mean
+from tallystick_ledger.config.toml_json_parsing import did_you_mean
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.ids import AccountId
 from tallystick_ledger.records import Kind

@@ -43,7 +43,7 @@ from tallystick.errors import InvalidArgument
 from tallystick.holding.blocking_hold import BlockingHold
 from tallystick.off_ledger.quotes import Quote
 from tallystick.prices import STANDARD, Reading
-from tallystick.reading.market import ListedCard
+from tallystick.reading.price_comparison import ListedCard
 from tallystick_ledger import records
 from tallystick_ledger.ids import NO_ID, AccountId, Amount, ClaimId, HoldId, MandateId, NameId
 from tallystick_ledger.limits import MAX_U64

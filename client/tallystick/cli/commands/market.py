@@ -23,7 +23,7 @@ from tallystick.cli.support.price_options import (
 from tallystick.cli.support.session import Session
 from tallystick.errors import InvalidArgument
 from tallystick.prices import STANDARD, Reading, Usage, UsageRefused
-from tallystick.reading.market import Listing, Offer
+from tallystick.reading.price_comparison import Listing, Offer
 from tallystick.texts.escaping import for_shell
 from tallystick.texts.timestamps import parse_instant
 from tallystick_ledger.ids import PrincipalId, TimestampNs

@@ -8,7 +8,7 @@ import typer
 from tallystick.cli.support.amounts import format_amount
 from tallystick.cli.support.options import JsonOption
 from tallystick.cli.support.output import Report, Table
-from tallystick.cli.support.price_advice import advised
+from tallystick.cli.support.price_lookup_errors import advised
 from tallystick.cli.support.price_options import (
     BOOK_HELP,
     AnswerOption,

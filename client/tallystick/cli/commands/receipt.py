@@ -8,7 +8,8 @@ from typing import Annotated, Any
 
 import typer
 
-from tallystick.cli.support.ledger_files import files_of, origin_in_restored
+from tallystick.cli.support.membership_file_matching import files_of, origin_in_restored
+from tallystick.cli.support.model_name_cache import NamedUsage, cached_usage, look_up_usage
 from tallystick.cli.support.options import JsonOption, Options, ProfileOption
 from tallystick.cli.support.output import CommandFailed, Report, fields_of, steps_of
 from tallystick.cli.support.posted_records import afterwards
@@ -22,7 +23,6 @@ from tallystick.cli.support.record_descriptions import (
 )
 from tallystick.cli.support.record_fields import plain_effect, plain_fields
 from tallystick.cli.support.trusted_ledgers import TrustedLedgers
-from tallystick.cli.support.usage_names import NamedUsage, cached_usage, look_up_usage
 from tallystick.errors import InvalidArgument
 from tallystick.texts.escaping import for_shell
 from tallystick.texts.members_files import GET_ONE

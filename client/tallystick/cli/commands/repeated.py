@@ -9,7 +9,7 @@ import typer
 from tallystick.cli.support.formatting import counted
 from tallystick.cli.support.options import Options
 from tallystick.cli.support.output import Table, fields_of
-from tallystick.cli.support.period import (
+from tallystick.cli.support.report_period import (
     AccountsOption,
     FromOption,
     PrincipalOption,

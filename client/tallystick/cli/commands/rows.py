@@ -7,13 +7,13 @@ import typer
 from tallystick.cli.support.formatting import counted
 from tallystick.cli.support.options import Options
 from tallystick.cli.support.output import Table
-from tallystick.cli.support.period import owner_of
 from tallystick.cli.support.record_fields import plain_fields, text_of
+from tallystick.cli.support.report_period import owner_of
 from tallystick.errors import InvalidArgument
 from tallystick.texts.address_book import AddressBook
 from tallystick.texts.hexadecimal import bytes_of
 from tallystick_ledger.state_rows import ROW_TYPES, Row
-from tallystick_ledger.state_rows.readers import READERS
+from tallystick_ledger.state_rows.read_permissions import READERS
 
 app = typer.Typer(help="List the rows of the ledger's state tables.")
 

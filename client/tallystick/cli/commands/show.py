@@ -13,7 +13,7 @@ from typing import Annotated, Any, Final
 import typer
 
 from tallystick.cli.commands.history import RecordWriter, entry_data
-from tallystick.cli.support.charges import Bills
+from tallystick.cli.support.charge_descriptions import Bills
 from tallystick.cli.support.cited_records import find_own_record
 from tallystick.cli.support.formatting import counted
 from tallystick.cli.support.options import Options, receipt_data
@@ -30,7 +30,7 @@ from tallystick.cli.support.record_fields import RawOption, plain_effect, plain_
 from tallystick.cli.support.session import Owns, Session
 from tallystick.errors import AccessDenied, InvalidArgument, ProtocolError
 from tallystick.keys.keyfile import Signer
-from tallystick.reading.reads import ANYBODY, EnvelopeInfo, Presence
+from tallystick.reading.read_requests import ANYBODY, EnvelopeInfo, Presence
 from tallystick.texts.hexadecimal import digits_of, id_advice
 from tallystick_ledger.codes import Code
 from tallystick_ledger.encoding.envelope import Envelope

@@ -11,7 +11,8 @@ import typer
 
 from tallystick.cli.support.options import Options
 from tallystick.cli.support.output import CommandFailed, Report, Table
-from tallystick.cli.support.period import (
+from tallystick.cli.support.record_descriptions import Names
+from tallystick.cli.support.report_period import (
     AccountsOption,
     FromOption,
     Period,
@@ -26,11 +27,10 @@ from tallystick.cli.support.period import (
     projection,
     texts_of,
 )
-from tallystick.cli.support.record_descriptions import Names
 from tallystick.cli.support.session import Session
 from tallystick.cli.support.statement_layout import Sheet
+from tallystick.statements.projection_sync import Compared, compare
 from tallystick.statements.statement import BREAKDOWNS, Flow, Statement
-from tallystick.statements.sync import Compared, compare
 from tallystick_ledger.ids import AccountId
 
 app = typer.Typer(help="Show what accounts received and paid in a period.")

@@ -18,8 +18,8 @@ from tallystick.cli.support.formatting import counted, moment
 from tallystick.cli.support.keyring import key_name, key_named
 from tallystick.cli.support.options import Options
 from tallystick.cli.support.output import Report, Table, fields_of
-from tallystick.cli.support.period import Period, ZoneOption, period_of
 from tallystick.cli.support.record_descriptions import Names
+from tallystick.cli.support.report_period import Period, ZoneOption, period_of
 from tallystick.cli.support.session import Session
 from tallystick.errors import InvalidArgument, TallystickError
 from tallystick.limits import MAX_PAGE_READS

@@ -14,11 +14,11 @@ from tallystick.cli.support.output import CommandFailed, Report, Table
 from tallystick.texts.text_files import read_text
 from tallystick.texts.time_zones import database
 from tallystick.texts.timestamps import in_zone, parse_instant
-from tallystick_ledger.config.documents import json_error, parse_json
 from tallystick_ledger.config.settings import complaint
+from tallystick_ledger.config.toml_json_parsing import json_error, parse_json
 from tallystick_ledger.errors import SavedTextError
 from tallystick_ledger.ids import TimestampNs
-from tallystick_ledger.zones import ZoneTable
+from tallystick_ledger.time_zones import ZoneTable
 
 app = typer.Typer(
     no_args_is_help=True, help="Publish time zones for daily and monthly spending limits."

@@ -26,10 +26,10 @@ from tallystick.prices import (
     read_usage,
 )
 from tallystick.prices.errors import UsageReason, UsageRefused
-from tallystick.prices.matching import bare_name
+from tallystick.prices.model_name_matching import bare_name
 from tallystick.texts.escaping import for_shell
 from tallystick.texts.text_files import read_text
-from tallystick_ledger.config.documents import parse_json
+from tallystick_ledger.config.toml_json_parsing import parse_json
 from tallystick_ledger.errors import SavedTextError
 from tallystick_ledger.ids import NO_ID, NameId
 from tallystick_ledger.records import ServedUsage

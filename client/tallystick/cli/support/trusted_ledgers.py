@@ -16,7 +16,7 @@ from tallystick.cli.support.address_book import (
     load_book,
 )
 from tallystick.cli.support.genesis_file import read_genesis
-from tallystick.cli.support.ledger_files import history_of
+from tallystick.cli.support.membership_file_matching import history_of
 from tallystick.cli.support.output import CommandFailed
 from tallystick.cli.support.record_descriptions import Names
 from tallystick.cross_ledger.address_book import PROBABLY_FORGED, RemoteAddressBook, known_histories

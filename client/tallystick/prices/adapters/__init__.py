@@ -20,7 +20,7 @@ Each adapter subtracts overlapping counts, so the resulting meters are disjoint.
 `UsageRefused` if a response is inconsistent, is incomplete, or contains another API's counts. A
 missing count is treated as zero only if the response's own total proves it.
 
-`unread_fields` rejects any field that no adapter read, unless it is known to be free. `fees` counts
+`unknown_fields` rejects any field that no adapter read, unless it is known to be free. `tool_call_fees` counts
 billable tool calls, and `service_tiers` finds the tier.
 
 Model, tier and region come from the response, not the request, because the price depends on what
@@ -33,11 +33,11 @@ from typing import Final
 
 from tallystick.prices.adapters import anthropic, bedrock, cohere, gemini, openai, otel
 from tallystick.prices.adapters.base import Counts, Dialect, Null, Read, Reading
-from tallystick.prices.adapters.streams import has_counts, join_events
-from tallystick.prices.adapters.unread_fields import check_all_read
+from tallystick.prices.adapters.streamed_responses import has_counts, join_events
+from tallystick.prices.adapters.unknown_fields import check_all_read
 from tallystick.prices.adapters.wrapped_responses import BATCH, unwrapped
 from tallystick.prices.errors import UsageReason, UsageRefused
-from tallystick.prices.lines import STANDARD
+from tallystick.prices.price_lines import STANDARD
 
 _READERS: Final[dict[Dialect, Callable[[Counts], Reading]]] = {
     Dialect.OPENAI_CHAT: openai.read_chat,

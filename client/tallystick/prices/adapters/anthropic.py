@@ -19,7 +19,7 @@ Sources: anthropic-sdk-python `types/usage.py`, `types/cache_creation.py`,
 
 from typing import Final
 
-from tallystick.prices.adapters import fees
+from tallystick.prices.adapters import tool_call_fees
 from tallystick.prices.adapters.base import Counts, Dialect, Reading, rest
 from tallystick.prices.adapters.service_tiers import region_among, tier_in
 from tallystick.prices.errors import UsageReason, UsageRefused
@@ -61,7 +61,7 @@ def read(body: Counts) -> Reading:
             **_writes(usage),
             Meter.OUTPUT: rest(made, thinking, "thinking tokens"),
             Meter.REASONING: thinking,
-            **fees.of_anthropic(body, usage),
+            **tool_call_fees.of_anthropic(body, usage),
         }
     )
     for each in _on_top(usage, model):

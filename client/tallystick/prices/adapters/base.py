@@ -1,6 +1,6 @@
 """Types and helpers shared by the usage adapters.
 
-`Counts` records every field that an adapter reads, and `unread_fields` checks the rest, because an
+`Counts` records every field that an adapter reads, and `unknown_fields` checks the rest, because an
 unread count could be unbilled usage.
 """
 
@@ -12,8 +12,8 @@ from typing import Final, final
 
 from tallystick.prices.errors import UsageReason, UsageRefused
 from tallystick.prices.limits import MAX_U64
-from tallystick.prices.lines import STANDARD
 from tallystick.prices.meters import Meter
+from tallystick.prices.price_lines import STANDARD
 from tallystick.prices.usage import Usage
 
 _INDEX: Final = re.compile(r"\[[0-9]+\]")

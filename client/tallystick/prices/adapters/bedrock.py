@@ -3,7 +3,7 @@
 As with Anthropic, the input count excludes cache reads and writes. `cacheDetails` gives the
 lifetimes of writes. `serviceTier` gives the tier, and `optimized` latency counts as a tier of its
 own. The response names the model only if a prompt router chose it. Guardrail usage in a trace is
-priced separately, so `unread_fields` rejects it.
+priced separately, so `unknown_fields` rejects it.
 
 Source: the API reference of ConverseResponse, TokenUsage, CacheDetail and ServiceTier.
 """

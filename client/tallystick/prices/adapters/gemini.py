@@ -14,7 +14,7 @@ Source: google-genai `types.py`, GenerateContentResponseUsageMetadata and UsageM
 
 from typing import Final
 
-from tallystick.prices.adapters import fees
+from tallystick.prices.adapters import tool_call_fees
 from tallystick.prices.adapters.base import Counts, Dialect, Reading, agreed, rest
 from tallystick.prices.adapters.service_tiers import tier_in
 from tallystick.prices.errors import UsageReason, UsageRefused
@@ -82,8 +82,8 @@ def read(body: Counts) -> Reading:
     model = body.text("modelVersion")
     if SPEAKS.search(model):  # speech models output only audio, even if the details do not say so
         counts[Meter.OUTPUT_AUDIO] += counts.pop(Meter.OUTPUT)
-    charged = fees.of_gemini(body, usage, model, tools)
-    notes = (fees.SEARCH_NOTE,) if any(charged.values()) else ()
+    charged = tool_call_fees.of_gemini(body, usage, model, tools)
+    notes = (tool_call_fees.SEARCH_NOTE,) if any(charged.values()) else ()
     return Reading(Dialect.GEMINI, Usage(counts | charged), model, tier, notes=notes)
 
 

@@ -27,7 +27,7 @@ Sources: openai-python `types/completion_usage.py`, `types/responses/response_us
 
 from typing import Final
 
-from tallystick.prices.adapters import fees
+from tallystick.prices.adapters import tool_call_fees
 from tallystick.prices.adapters.base import Counts, Dialect, Reading, agreed, rest
 from tallystick.prices.adapters.service_tiers import region_among, tier_in
 from tallystick.prices.errors import UsageReason, UsageRefused
@@ -75,7 +75,7 @@ def read_chat(body: Counts) -> Reading:
     outputs = usage.inner("completion_tokens_details")
     counts = _input(given, usage, details)
     counts |= _output(given, made, usage, outputs)
-    counts |= fees.of_chat(body, usage, details)
+    counts |= tool_call_fees.of_chat(body, usage, details)
     return _reading(Dialect.OPENAI_CHAT, body, usage, given + made, counts)
 
 
@@ -102,9 +102,9 @@ def read_responses(body: Counts) -> Reading:
         counts[Meter.OUTPUT_IMAGE] = made
     else:
         counts |= _output(given, made, usage, outputs)
-    charged = fees.of_responses(body)
+    charged = tool_call_fees.of_responses(body)
     counts |= charged
-    notes = (fees.CONTAINER_NOTE,) if charged[Meter.CODE_SESSION] else ()
+    notes = (tool_call_fees.CONTAINER_NOTE,) if charged[Meter.CODE_SESSION] else ()
     return _reading(Dialect.OPENAI_RESPONSES, body, usage, given + made, counts, notes)
 
 

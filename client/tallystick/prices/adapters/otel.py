@@ -20,8 +20,8 @@ from typing import Final
 from tallystick.prices.adapters.base import Counts, Dialect, Reading, agreed, rest, tier_of
 from tallystick.prices.adapters.service_tiers import tier_among
 from tallystick.prices.errors import UsageReason, UsageRefused
-from tallystick.prices.lines import STANDARD
 from tallystick.prices.meters import Meter
+from tallystick.prices.price_lines import STANDARD
 from tallystick.prices.usage import Usage
 
 PREFIX: Final = "gen_ai.usage."

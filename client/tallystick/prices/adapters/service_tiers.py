@@ -8,7 +8,7 @@ from typing import Final
 
 from tallystick.prices.adapters.base import Counts, tier_of
 from tallystick.prices.errors import UsageReason, UsageRefused
-from tallystick.prices.lines import STANDARD
+from tallystick.prices.price_lines import STANDARD
 
 _FIELDS: Final = ("service_tier", "serviceTier", "speed", "trafficType")
 

@@ -1,10 +1,10 @@
 //! Read access to the kernel: queries, snapshots and Python bindings.
 
-pub mod admit;
+pub mod admission_lookups;
 pub mod checkpoint;
 pub mod history;
 pub mod netting;
-pub mod packed;
+pub mod packed_results;
 #[cfg(feature = "python")]
 pub mod python;
 pub mod query;

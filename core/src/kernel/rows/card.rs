@@ -2,7 +2,7 @@
 
 use hashbrown::HashMap;
 
-use super::schedule::NEVER;
+use super::deadline_queue::NEVER;
 use super::table::{keyed, Row, Slot};
 use crate::format::limits::{LATE_CAPTURE_NS, MAX_PERMITTED};
 use crate::format::{Genesis, Hash32, Id16, Overrun, Rules, ZERO_ID};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::schedule::Schedule;
+use super::deadline_queue::Schedule;
 use super::table::Slot;
 use crate::format::{Id16, Key32};
 

@@ -19,11 +19,11 @@
 //! A record kind that refers to accounts declares those fields. One that refers to a hold, channel
 //! or similar needs a match arm in `pinned`.
 
-use super::citation::Citations;
+use super::cited_payment::Citations;
 use super::input::{Input, Outcome};
 use crate::format::records::accounts_of;
 use crate::format::{kind, Code, EnvelopeView, Heads, RecordView};
-use crate::history::tag;
+use crate::history::posting_tag;
 use crate::kernel::rows::{Pin, Slot};
 use crate::kernel::state::State;
 
@@ -64,9 +64,10 @@ fn refused(
     if !state.gather.is_on() {
         return;
     }
-    state
-        .gather
-        .at(index, tag::of_kind(record.kind()) | tag::REFUSED);
+    state.gather.at(
+        index,
+        posting_tag::of_kind(record.kind()) | posting_tag::REFUSED,
+    );
     for slot in named(state, citations, record).into_iter().flatten() {
         if state.accounts.get(slot).owner == principal {
             state.gather.touch(slot);

@@ -1,6 +1,6 @@
 //! Applies a block in full or rejects it in full (semantics.md section 1).
 
-use super::citation::Citations;
+use super::cited_payment::Citations;
 use super::effect::Effects;
 use super::envelope::{Placed, Results, Run, Verdict};
 use super::kernel::Kernel;
@@ -93,7 +93,7 @@ impl Kernel {
     /// Verifies a block's vouchers and applies the block. `citations` describes the earlier
     /// payments that it corrects.
     ///
-    /// `citations` describes the earlier payments that the block cites (see `citation.rs`).
+    /// `citations` describes the earlier payments that the block cites (see `cited_payment.rs`).
     ///
     /// # Errors
     /// As for `apply`.

@@ -1,6 +1,6 @@
 //! Rules for correcting payments: REFUND, DISPUTE, DISPUTE_ANSWER and REPRICE.
 
-use super::citation::Cited;
+use super::cited_payment::Cited;
 use super::effect::{Cause, Effects, Source};
 use super::input::{check_credit_room, check_funds, check_open_account, require, Input, Outcome};
 use super::limit_usage::check_returns;

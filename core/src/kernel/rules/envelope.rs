@@ -6,7 +6,7 @@
 use std::cell::Cell;
 
 use super::affected_accounts;
-use super::citation::Citations;
+use super::cited_payment::Citations;
 use super::dispatch::execute;
 use super::effect::Effects;
 use super::input::{Input, Outcome};
@@ -15,7 +15,7 @@ use super::prefetch::ReadAhead;
 use super::voucher_batch::CheckedVouchers;
 use crate::format::limits::RESULT_BYTES;
 use crate::format::{Code, EnvelopeView, Genesis, Hash32, Heads};
-use crate::history::tag;
+use crate::history::posting_tag;
 use crate::kernel::rows::{LiveId, Slot};
 use crate::kernel::state::State;
 
@@ -193,7 +193,7 @@ impl Run<'_> {
 
     #[inline]
     fn execute(&mut self, input: &Input<'_>) -> Outcome {
-        let tag = tag::of_kind(input.record.kind());
+        let tag = posting_tag::of_kind(input.record.kind());
         self.state.gather.at(input.index, tag);
         execute(self.state, self.effects, input)
     }

@@ -4,7 +4,7 @@
 
 use std::cell::Cell;
 
-use super::citation::Citations;
+use super::cited_payment::Citations;
 use super::dispatch::execute;
 use super::effect::Effects;
 use super::input::{Input, Outcome};

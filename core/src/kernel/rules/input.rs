@@ -6,7 +6,7 @@
 
 use std::cell::Cell;
 
-use super::citation::Citations;
+use super::cited_payment::Citations;
 use super::voucher_batch::CheckedVouchers;
 use crate::format::limits::MANDATED_HOLDS_DIVISOR;
 use crate::format::{

@@ -1,7 +1,7 @@
 //! State mutations for principals, keys, names, units and accounts.
 
-use super::journal::Undo;
 use super::tables::State;
+use super::undo_journal::Undo;
 use crate::format::{account_flag, Genesis, Id16, PrincipalType, Rules, Scope};
 use crate::kernel::rows::{
     Account, CardRetention, Key, LiveId, Name, Principal, Reference, Slot, Unit,

@@ -1,7 +1,7 @@
 //! State mutations and invariants for rate cards and price lines.
 
-use super::journal::Undo;
 use super::tables::State;
+use super::undo_journal::Undo;
 use crate::kernel::rows::{broken, Card, CardLife, PriceLine, Slot, Terms};
 
 impl State {

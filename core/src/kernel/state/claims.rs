@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::journal::{ClaimUndo, Undo};
 use super::tables::State;
+use super::undo_journal::{ClaimUndo, Undo};
 use crate::format::{table, ClaimStatus, Id16};
 use crate::kernel::rows::{Claim, Slot};
 

@@ -1,7 +1,7 @@
 //! State mutations for corrections and disputes.
 
-use super::journal::Undo;
 use super::tables::State;
+use super::undo_journal::Undo;
 use crate::kernel::rows::{Correction, Dispute, Netting, Slot};
 
 impl State {

@@ -1,8 +1,8 @@
 //! State mutations and invariants for grants, their allowlists, their shares of holds and
 //! related-party declarations.
 
-use super::journal::{GrantUndo, Undo};
 use super::tables::State;
+use super::undo_journal::{GrantUndo, Undo};
 use crate::format::{account_flag, table, HoldStatus, Id16, ZERO_ID};
 use crate::kernel::rows::pro_rata::split;
 use crate::kernel::rows::{

@@ -4,7 +4,7 @@
 //! posting, so new rules need no extra code. `rules/affected_accounts.rs` covers records that
 //! change no account. When collection is off, it costs one branch. See `crate::history`.
 
-use crate::history::{posting, search_postings, tag, Chunk, Search, MAX_CHUNK_RECORDS};
+use crate::history::{posting, posting_tag, search_postings, Chunk, Search, MAX_CHUNK_RECORDS};
 use crate::kernel::rows::Slot;
 
 /// Collects a history index entry ("posting") for each account that a record affects.
@@ -105,7 +105,7 @@ impl Gather {
     /// Assigns subsequent history entries to the expiries that are processed just before record
     /// `index`.
     pub fn at_sweep(&mut self, index: u32) {
-        self.at(index, tag::SWEPT);
+        self.at(index, posting_tag::SWEPT);
     }
 
     /// Adds a posting that links the account in `slot` to the current record.

@@ -1,7 +1,7 @@
 //! State mutations for holds and channels.
 
-use super::journal::Undo;
 use super::tables::State;
+use super::undo_journal::Undo;
 use crate::format::{ChannelStatus, HoldStatus};
 use crate::kernel::rows::{broken, Channel, Hold, Slot};
 

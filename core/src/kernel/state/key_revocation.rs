@@ -1,7 +1,7 @@
 //! State mutations that revoke keys and delete revoked or expired keys.
 
-use super::journal::Undo;
 use super::tables::State;
+use super::undo_journal::Undo;
 use crate::format::limits::KEY_MEMORY_NS;
 use crate::format::{id16_at, Id16, Key32, LimitTarget, LimitWindow, ZERO_ID};
 use crate::kernel::rows::{broken, Key, LimitKey, Slot};

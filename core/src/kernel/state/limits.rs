@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::journal::Undo;
 use super::tables::State;
+use super::undo_journal::Undo;
 use crate::format::{ChannelStatus, HoldStatus, Id16, LimitTarget, LimitWindow, ZERO_ID};
 use crate::kernel::rows::{difference, Limit, LimitKey, Mark, Slot, Zone};
 

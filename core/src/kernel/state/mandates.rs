@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use super::journal::Undo;
 use super::tables::State;
+use super::undo_journal::Undo;
 use crate::format::{table, HoldStatus, Id16, ZERO_ID};
 use crate::kernel::rows::{difference, sum, Hold, Mandate, Slot};
 

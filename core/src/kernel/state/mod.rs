@@ -13,7 +13,6 @@ pub mod grants;
 pub mod history_collector;
 pub mod holds;
 pub mod invariants;
-pub mod journal;
 pub mod key_lineage;
 pub mod key_revocation;
 pub mod limits;
@@ -28,5 +27,6 @@ pub mod recoveries;
 pub mod rollback;
 pub mod snapshot;
 pub mod tables;
+pub mod undo_journal;
 
 pub use tables::State;

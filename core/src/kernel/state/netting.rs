@@ -5,8 +5,8 @@ use std::sync::OnceLock;
 
 use hashbrown::HashMap;
 
-use super::journal::{NettingUndo, Undo};
 use super::tables::State;
+use super::undo_journal::{NettingUndo, Undo};
 use crate::format::limits::MAX_SETTLED_WINDOWS;
 use crate::format::{account_flag, Id16};
 use crate::kernel::rows::{

@@ -1,7 +1,7 @@
 //! State mutations and invariants for nodes, the operator quorum and TLS authorities.
 
-use super::journal::{NodesUndo, Undo};
 use super::tables::State;
+use super::undo_journal::{NodesUndo, Undo};
 use crate::format::rows::{NodeRow, QuorumRow};
 use crate::format::{array_at, Genesis, Hash32, Key32, NodeRole, Scope};
 

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use super::journal::Undo;
 use super::tables::State;
+use super::undo_journal::Undo;
 use crate::format::limits::ORDER_LIFETIME_NS;
 use crate::format::rows::ReferenceWindowRow;
 use crate::format::{Approval, Genesis, Hash32, PrincipalType, Rules, Scope};

@@ -1,7 +1,7 @@
 //! State mutations and invariants for price quotes and exchange quotes.
 
-use super::journal::Undo;
 use super::tables::State;
+use super::undo_journal::Undo;
 use crate::format::{table, Key32};
 use crate::kernel::rows::{sum, Exchange, Quote, Slot};
 

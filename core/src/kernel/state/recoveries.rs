@@ -1,8 +1,8 @@
 //! State mutations and invariants for key recoveries.
 
-use super::journal::Undo;
 use super::key_revocation::half_of;
 use super::tables::State;
+use super::undo_journal::Undo;
 use crate::format::{Key32, Scope};
 use crate::kernel::rows::{broken, Key, Recovery, Slot};
 

@@ -3,8 +3,8 @@
 //! Undoing changes newest first restores every table, counter and index exactly: rows are removed
 //! before the rows that they refer to.
 
-use super::journal::{ClaimUndo, GrantUndo, NettingUndo, Undo};
 use super::tables::State;
+use super::undo_journal::{ClaimUndo, GrantUndo, NettingUndo, Undo};
 use crate::format::HoldStatus;
 use crate::kernel::rows::{broken, Hold, Slot};
 

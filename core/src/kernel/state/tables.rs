@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use hashbrown::{HashMap, HashSet};
 
 use super::history_collector::Gather;
-use super::journal::Journal;
+use super::undo_journal::Journal;
 use crate::format::rows::{ChangeOverRow, DestinationRow, NodeRow, QuorumRow, ReferenceWindowRow};
 use crate::format::{Hash32, Id16, NameKind, Rules};
 use crate::kernel::rows::dedup_window::Window;

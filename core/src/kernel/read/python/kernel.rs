@@ -15,7 +15,7 @@ use crate::kernel::read::query::KernelStatus;
 use crate::kernel::read::rate_cards::CardList;
 use crate::kernel::read::rows::{List, Sight};
 use crate::kernel::read::shared_kernel::{Broken, Cell};
-use crate::kernel::rules::citation::{cited_sequences, is_light};
+use crate::kernel::rules::cited_payment::{cited_sequences, is_light};
 use crate::kernel::rules::kernel::Kernel;
 
 create_exception!(tallystick_core, GenesisError, PyValueError);

@@ -1,0 +1,166 @@
+"""Describes the usage and prices behind a charge.
+
+A CAPTURE or METER record holds only quantities and name IDs. The prices are in the rate card or
+quote that the record or its hold refers to. The terms of a pruned hold come from the RESERVE record
+in the account's history. The prices of a pruned quote are unavailable.
+"""
+
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from itertools import islice
+
+from tallystick.cli.support.posted_records import afterwards, readable_record
+from tallystick.cli.support.report_period import texts_of
+from tallystick.cli.support.session import Session
+from tallystick.limits import MAX_PAGE_RECORDS
+from tallystick.prices import STANDARD
+from tallystick.prices.meters import BY_LABEL
+from tallystick.reading.history import HistoryFilter, HistoryRecord, Outcome
+from tallystick.reading.price_comparison import ListedCard
+from tallystick_ledger.ids import NO_ID, AccountId, CardId, HoldId, NameId, TimestampNs
+from tallystick_ledger.records import Capture, Kind, Meter, Raw, Record, Reserve, ServedUsage
+from tallystick_ledger.state_rows import QuoteRow
+
+_LAST = 1 << 16  # sorts after all numbered meters
+_Charge = Capture | Meter
+
+
+@dataclass(frozen=True, slots=True)
+class Priced:
+    """The rate card, model and time that determined a charge's price.
+
+    `at_ns` is when the hold was created, which selects time-dependent price lines.
+    """
+
+    card: ListedCard
+    model: NameId
+    at_ns: TimestampNs
+
+
+@dataclass(frozen=True, slots=True)
+class Bills:
+    opened: Session
+    _holds: dict[HoldId, tuple[CardId, NameId, TimestampNs]] = field(default_factory=dict)
+    _cards: dict[tuple[CardId, NameId], ListedCard | None] = field(default_factory=dict)
+    _quotes: dict[CardId, QuoteRow | None] = field(default_factory=dict)
+
+    def learn(self, records: Iterable[Record | Raw | None]) -> None:
+        """Fetches and caches the pricing terms of the holds that `records` capture."""
+        captures = (each for each in records if isinstance(each, Capture) and each.usage)
+        wanted = list(dict.fromkeys(each.hold for each in captures))
+        client = self.opened.client
+        if not wanted:
+            return
+        terms = afterwards(lambda: client.holds.get_terms(wanted), [])
+        rows = afterwards(lambda: client.holds.get(wanted), [])
+        for each, row in zip(terms, rows, strict=False):
+            if each is not None and row is not None:
+                self._holds[each.hold] = each.card, each.model, row.created_at_ns
+
+    def learn_from_history(self, account: AccountId, entries: Sequence[HistoryRecord]) -> None:
+        """Caches the pricing terms of captured holds, searching one page of account history for
+        holds no longer in the ledger's state.
+        """
+        records = [(entry, readable_record(entry)) for entry in entries if entry.ok]
+        self.learn(record for _, record in records)
+        missing = {
+            record.hold: entry.timestamp_ns
+            for entry, record in records
+            if isinstance(record, Capture) and record.usage and record.hold not in self._holds
+        }
+        if not missing:
+            return
+        wanted = HistoryFilter(
+            (Kind.RESERVE,), Outcome.EXECUTED, until_ns=max(missing.values()) + 1
+        )
+        found = self.opened.client.history(
+            account, wanted=wanted, page_size=MAX_PAGE_RECORDS, with_conts=True
+        )
+        for entry in (*entries, *afterwards(lambda: list(islice(found, MAX_PAGE_RECORDS)), [])):
+            record = readable_record(entry) if entry.made in missing else None
+            if isinstance(record, Reserve) and (terms := record.terms) is not None:
+                card = CardId(terms.card if any(terms.card) else terms.quote)
+                self._holds[HoldId(entry.made)] = card, terms.model, entry.timestamp_ns
+
+    def model(self, record: Record | Raw | None) -> NameId | None:
+        if isinstance(record, Meter):
+            return record.model
+        terms = self._holds.get(record.hold) if isinstance(record, Capture) else None
+        return None if terms is None else terms[1]
+
+    def priced(self, record: Record | Raw | None, at_ns: TimestampNs) -> Priced | None:
+        """Returns a charge's rate card, model and pricing time, or None if unavailable."""
+        if isinstance(record, Meter):
+            card, model = record.card, record.model
+        elif isinstance(record, Capture) and record.hold in self._holds:
+            card, model, at_ns = self._holds[record.hold]
+        else:
+            return None
+        if (card, model) not in self._cards:
+            read = self.opened.client.cards.read
+            self._cards[card, model] = afterwards(lambda: read(card, model=model), None)
+        listed = self._cards[card, model]
+        return None if listed is None else Priced(listed, model, at_ns)
+
+    def describe(self, record: Record | Raw | None, at_ns: TimestampNs) -> str:
+        """Describes a charge's model, usage and prices. Returns "" if it has no usage.
+
+        Example: `m: 2 input at 1.50 USD, 40 output at 6.00 USD a million`.
+        """
+        usage = record.usage if isinstance(record, _Charge) else None
+        if usage is None:
+            return ""
+        found = self.priced(record, at_ns)
+        if found is None:
+            return self._describe_quoted(record, usage)
+        card = found.card
+        prices = card.prices(found.model, usage, found.at_ns)
+        counts = {card.text(meter): (count, prices[meter]) for meter, count in usage.lines}
+        parts = [
+            f"{counts[text][0]:,} {text} at {self._written(counts[text][1], card)}"
+            for text in sorted(counts, key=lambda each: (BY_LABEL.get(each, _LAST), each))
+        ]
+        tier, region = places_of(found, usage)
+        names = found.card.text(found.model), "" if tier == STANDARD else tier, region
+        return f"{' '.join(filter(None, names))}: {', '.join(parts)} a million"
+
+    def _describe_quoted(self, record: Record | Raw | None, usage: ServedUsage) -> str:
+        """Describes a charge that has no rate card, using its quote if available."""
+        of = self._holds.get(record.hold) if isinstance(record, Capture) else None
+        quote = None if of is None else self._quote(of[0])
+        model = self.model(record) or b""
+        texts = texts_of(self.opened, [model, *(meter for meter, _ in usage.lines)])
+        if quote is None:
+            return describe_usage(usage, model, texts)
+        prices = {line.meter: line.price for line in quote.lines if line.model == model}
+        parts = [
+            f"{count:,} {texts[meter]} at {self.opened.written(prices.get(meter, 0), quote.unit)}"
+            for meter, count in _in_meter_order(usage, texts)
+        ]
+        return f"{texts[model]}: {', '.join(parts)} a million"
+
+    def _quote(self, quote: CardId) -> QuoteRow | None:
+        if quote not in self._quotes:
+            read = self.opened.client.rows.get
+            (self._quotes[quote],) = afterwards(lambda: read(QuoteRow, [quote]), [None])
+        return self._quotes[quote]
+
+    def _written(self, price: int | None, card: ListedCard) -> str:
+        return "no price" if price is None else self.opened.written(price, card.row.unit)
+
+
+def describe_usage(usage: ServedUsage, model: bytes, texts: Mapping[bytes, str]) -> str:
+    """Formats usage as `m: 2 input, 40 output`. An empty `model` is omitted."""
+    lines = _in_meter_order(usage, texts)
+    counts = ", ".join(f"{count:,} {texts[meter]}" for meter, count in lines)
+    return f"{texts[model]}: {counts}" if model else counts
+
+
+def _in_meter_order(usage: ServedUsage, texts: Mapping[bytes, str]) -> list[tuple[NameId, int]]:
+    return sorted(usage.lines, key=lambda line: BY_LABEL.get(texts[line[0]], _LAST))
+
+
+def places_of(priced: Priced, usage: ServedUsage) -> tuple[str, str]:
+    """Returns a charge's tier and region names, which default to `standard` and ""."""
+    tier = STANDARD if usage.tier == NO_ID else priced.card.text(usage.tier)
+    return tier, "" if usage.region == NO_ID else priced.card.text(usage.region)

@@ -1,0 +1,198 @@
+"""Options and helpers for commands that report on accounts over a period."""
+
+from collections import Counter
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from datetime import tzinfo
+from functools import partial
+from typing import Annotated, Final, TypeAlias
+
+import typer
+
+from tallystick.cli.support.session import Owns, Session
+from tallystick.errors import InvalidArgument
+from tallystick.resources.grants import GrantState
+from tallystick.statements.export_rows import Exported
+from tallystick.statements.sqlite_projection import Projection
+from tallystick.texts.text_files import locked
+from tallystick.texts.timestamps import LAST_NS, parse_instant, parse_zone
+from tallystick_ledger.ids import AccountId, NameId, PrincipalId, grant_account
+
+FILE_NAME: Final = "tallystick-statements.sqlite"
+
+AccountsOption: TypeAlias = Annotated[
+    list[str] | None,
+    typer.Option("--account", "-a", help="Account to include, by name or ID. Repeatable."),
+]
+PrincipalOption: TypeAlias = Annotated[
+    str,
+    typer.Option(
+        "--principal",
+        help="Include this principal's accounts in the address book, and the grants it sponsors.",
+    ),
+]
+FromOption: TypeAlias = Annotated[
+    str,
+    typer.Option(
+        "--from",
+        metavar="DATE",
+        help="Start of the period, such as 2026-12-01 or 2026-12-01T18:00. Default: the "
+        "beginning of the history.",
+    ),
+]
+ToOption: TypeAlias = Annotated[
+    str,
+    typer.Option(
+        "--to",
+        metavar="DATE",
+        help="End of the period, exclusive: the first day after it. Default: now.",
+    ),
+]
+ZoneOption: TypeAlias = Annotated[
+    str,
+    typer.Option("--zone", help="Time zone for dates and times, such as Europe/Berlin."),
+]
+RebuildOption: TypeAlias = Annotated[
+    bool, typer.Option("--rebuild", help="Rebuild the local history cache from the ledger.")
+]
+
+
+@dataclass(frozen=True, slots=True)
+class Period:
+    """A half-open time range, and the time zone that defines its days and months."""
+
+    from_ns: int
+    to_ns: int
+    zone: tzinfo
+
+
+def period_of(start: str, end: str, zone: str) -> Period:
+    """Parses a period's bounds and time zone. An empty bound is unlimited.
+
+    Raises:
+        InvalidArgument: A date or the zone is invalid, or the period is empty.
+    """
+    found = parse_zone(zone)
+    from_ns = parse_instant(start, found) if start else 0
+    to_ns = parse_instant(end, found) if end else LAST_NS
+    if from_ns >= to_ns:
+        raise InvalidArgument(
+            "The period is empty: its end must be after its start.",
+            advice="The end date is exclusive: June is 2026-06-01 to 2026-07-01.",
+        )
+    return Period(from_ns, to_ns, found)
+
+
+def owner_of(accounts: list[str] | None, principal: str) -> str | Owns | None:
+    if accounts or not principal:
+        return accounts[0] if accounts else None
+    return lambda opened, signer: signer.principal == opened.book.principal(principal)
+
+
+def accounts_of(opened: Session, accounts: list[str] | None, principal: str) -> list[AccountId]:
+    """Resolves `--account` and `--principal` to a list of distinct account IDs.
+
+    A principal's accounts include those of the grants that it sponsors.
+
+    Raises:
+        InvalidArgument: No account was given, or the principal has none in the address book.
+    """
+    found = [opened.book.account(name) for name in accounts or ()]
+    if principal:
+        owner = opened.book.principal(principal)
+        noted = [entry.id for entry in opened.book.accounts.values()]
+        rows = opened.client.accounts.get_many(noted)
+        mine = [row.account for row in rows if row is not None and row.owner == owner]
+        mine += [grant_account(each.terms.grant) for each in _given_by(opened, owner)]
+        if not mine:
+            raise InvalidArgument(
+                f"The address book has no account of {principal} that this key can read.",
+                advice="Add the account (tallystick account add), pass it with --account, or use "
+                "the owner's key (--key).",
+            )
+        found += mine
+    if not found:
+        raise InvalidArgument("No account was specified.", advice="Add --account or --principal.")
+    return list(dict.fromkeys(found))
+
+
+def exported_of(
+    opened: Session, kept: Projection, accounts: Iterable[AccountId], period: Period
+) -> Iterator[Exported]:
+    """Yields each account's postings and usage for the period.
+
+    Raises:
+        InvalidArgument: A unit is not in the address book.
+    """
+    for account in accounts:
+        state = kept.followed(account)
+        if state is None:
+            continue
+        measure = opened.measure(state.unit)
+        if measure is None:
+            raise InvalidArgument(
+                f"Unit {state.unit.hex()} is not in the address book, so its decimals are unknown.",
+                advice="Add it with `tallystick unit add`.",
+            )
+        yield Exported(
+            account,
+            state.owner,
+            measure.symbol,
+            measure.exponent,
+            kept.postings(account, period.from_ns, period.to_ns),
+            kept.usages(account, period.from_ns, period.to_ns),
+            partial(kept.last_sequence, account),
+            partial(kept.counterparty, account),
+        )
+
+
+def _given_by(opened: Session, principal: PrincipalId) -> list[GrantState]:
+    return [each for each in opened.client.grants(principal) if each.sponsor == principal]
+
+
+def names_of_grants(
+    opened: Session, kept: Projection, accounts: Iterable[AccountId]
+) -> dict[AccountId, str]:
+    found = {}
+    followed = [state for each in accounts if (state := kept.followed(each)) is not None]
+    for state in followed:
+        for grant, payer in kept.sponsored(state.account).items():
+            found[grant] = f"grant for {opened.book.account_name(payer)}"
+    for owner in dict.fromkeys(state.owner for state in followed):
+        for given in _given_by(opened, owner):
+            grantee = opened.book.principal_name(given.terms.grantee)
+            found[grant_account(given.terms.grant)] = f"grant for {grantee}"
+    return found
+
+
+def texts_of(opened: Session, names: Iterable[bytes]) -> dict[bytes, str]:
+    """Maps name IDs to their text, appending the ID if the text is ambiguous.
+
+    An unregistered ID maps to its hex form.
+    """
+    ids = sorted({NameId(name) for name in names if name})
+    found = opened.client.names.get(ids) if ids else {}
+    texts = {name: found[name].text if name in found else name.hex() for name in ids}
+    counts = Counter(texts.values())
+    return {
+        name: text if counts[text] == 1 else f"{text} {name.hex()}" for name, text in texts.items()
+    }
+
+
+@contextmanager
+def projection(
+    opened: Session, accounts: list[AccountId], *, rebuild: bool
+) -> Iterator[Projection]:
+    """Opens and locks the local cache of account history. If `rebuild` is true, first clears the
+    data of `accounts`.
+
+    Commands share the lock. A rebuild takes it exclusively, so that other commands never see a
+    partly rebuilt cache.
+    """
+    path = opened.directory / FILE_NAME
+    with locked(path, is_shared=not rebuild), Projection(path, opened.client.ledger_id) as made:
+        if rebuild:
+            for account in accounts:
+                made.forget(account)
+        yield made

@@ -1,0 +1,551 @@
+"""Imports a seller's own price table from CSV or TOML.
+
+A table has one row or section per model:
+
+    model;input;output            ["acme-large"]
+    acme-large;1,50;6             input = 1.50
+                                  output = 6
+
+Prices are per million tokens, unless a title, heading, unit column, note or the price itself
+declares another scale (see `table_units`), in which case they are converted exactly. `Seller`
+supplies the provider and the default currency. Unlike a public catalog, a table is imported
+entirely or not at all, since its owner can fix it. Anything ambiguous is an error with a line
+number.
+
+Numbers are parsed like other amounts (`tallystick.texts.amounts`), except that `1.500` is ambiguous
+in a table with decimal commas or semicolon delimiters. Zero is rejected, because spreadsheets
+produce it for formulas over empty cells; write `free` instead.
+
+Tables price tokens only. Cached tokens without their own price cost the same as other input tokens,
+and the meters in `meters.DOCUMENTED` are billed like their parents.
+"""
+
+import csv
+import hashlib
+import io
+import re
+import unicodedata
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from functools import partial
+from typing import Any, Final
+
+from tallystick.errors import InvalidArgument
+from tallystick.prices.catalog import PriceCatalog
+from tallystick.prices.errors import LineRefused
+from tallystick.prices.import_helpers import Draft, doubt_of, nearest_priced
+from tallystick.prices.import_report import Action, ImportReport
+from tallystick.prices.json_numbers import Literal, parse_number
+from tallystick.prices.ledger_records import BOOK_EXPONENT
+from tallystick.prices.limits import MAX_LABEL_CHARACTERS
+from tallystick.prices.meters import DOCUMENTED, Meter
+from tallystick.prices.price_lines import LineFlag, PriceLine
+from tallystick.prices.rate_card import Card
+from tallystick.prices.table_headings import Heading, Role, parse_heading
+from tallystick.prices.table_units import (
+    CENTS,
+    DOLLAR,
+    MILLION,
+    YEN_SIGN,
+    Currency,
+    Units,
+    label_units,
+    note_units,
+    price_units,
+    title_units,
+)
+from tallystick.texts.amounts import format_amount, parse_amount
+from tallystick_ledger.config.toml_json_parsing import parse_toml, toml_error
+from tallystick_ledger.errors import SavedTextError
+
+NAME: Final = "table"
+_FREE: Final = frozenset({"free", "免费"})
+_DASHES: Final = frozenset({"-", "--", "\N{EN DASH}", "\N{EM DASH}", "\N{EM DASH}" * 2, "/"})
+_NOT_APPLICABLE: Final = frozenset({"n/a", "na", "不支持", "无"})
+_DELIMITERS: Final = ",;\t|"
+_TOTALS: Final = frozenset({"total", "totals", "sum", "summe", "合计", "总计"})
+# Matches any comma in a title, except a thousands separator as in "per 1,000 tokens".
+_CELL_BOUNDARY: Final = re.compile("(?<![0-9]),+|,+(?![0-9]{3}(?![0-9]))")
+_FOOTNOTE: Final = re.compile(r"(?i)[*#]|notes?\b|source\b|注|备注")
+_TOML_COMMENT: Final = re.compile(r"""(?:[^#"']|"(?:[^"\\]|\\.)*"|'[^']*')*#(.*)""")
+# For each supported scale, the power of ten that converts a price to nano-units per million tokens.
+_EXPONENTS: Final = {10**power: BOOK_EXPONENT + 6 - power for power in range(10)}
+_STATE_SCALE: Final = (
+    "prices are per million tokens by default, so state the scale of each price in its heading, "
+    "as in 'input per 1K tokens' or 'input per 1M tokens'"
+)
+# 3K is a magnitude, not 3 of a unit called K
+_MAGNITUDE: Final = re.compile(r"[0-9] ?[KME]\b|[0-9]E[0-9]")
+_SYMBOL: Final = re.compile("[A-Z][A-Z0-9._-]*")
+_DECIMAL_COMMA: Final = re.compile(r"\D*[0-9. ]*(?:\b0,[0-9]+|,[0-9]{1,2}|,[0-9]{4,})\D*")
+_MAYBE_THOUSANDS: Final = re.compile(r"\D*[1-9][0-9]{0,2}\.[0-9]{3}\D*")
+# Meters that are billed like their parent if the table has no price for them.
+_PARTS: Final = (*DOCUMENTED, Meter.CACHE_READ, Meter.CACHE_WRITE)
+
+# Scientific notation, as spreadsheets write small numbers: 5E-05.
+_SCIENTIFIC: Final = re.compile(r"[0-9](?:[.,][0-9]+)?[eE][+-]?[0-9]{1,2}")
+
+_Complain = Callable[[str, str], SavedTextError]
+
+
+@dataclass(frozen=True, slots=True)
+class Seller:
+    """The provider name and default unit for a price table."""
+
+    provider: str = "own"
+    unit: str = "USD"
+
+
+@dataclass(frozen=True, slots=True)
+class _Label:
+    """The currency and scale (such as per 1M tokens) that one part of a price table states, and a
+    function that builds errors for that part.
+    """
+
+    units: Units
+    error: Callable[[str], SavedTextError]
+
+
+@dataclass(frozen=True, slots=True)
+class _Row:
+    """One model's row in a price table.
+
+    `complain` builds an error from a heading (or "") and a message. `labels` are the row's notes
+    and unit cells.
+    """
+
+    model: str
+    cells: Mapping[Meter, str]
+    complain: _Complain
+    headings: Mapping[Meter, _Label]
+    labels: Sequence[_Label] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class _Price:
+    """One price cell with the currency and scale labels that apply to it, most general first."""
+
+    row: _Row
+    meter: Meter
+    number: str
+    labels: Sequence[_Label]
+
+
+@dataclass(slots=True)
+class _Table:
+    """A parsed price table, before its currency and scale (such as per 1M tokens) are determined.
+
+    `has_commas` means it appears to use decimal commas. `labels` are titles, footnotes and
+    comments.
+    """
+
+    has_commas: bool = False
+    labels: list[_Label] = field(default_factory=list)
+    rows: list[_Row] = field(default_factory=list)
+
+
+def is_table(text: str) -> bool:
+    """Returns whether `text` is a CSV or TOML table rather than a JSON catalog."""
+    start = text.lstrip()
+    return not start.startswith("{") and (not start.startswith("[") or _is_toml(text))
+
+
+def import_table(text: str, seller: Seller | None = None) -> PriceCatalog:
+    """Parses a CSV or TOML price table into a catalog with one rate card.
+
+    Raises:
+        SavedTextError: The table is invalid or ambiguous. The error gives the location.
+    """
+    seller = seller or Seller()
+    text = unicodedata.normalize("NFC", text)
+    table = _from_toml(text) if _is_toml(text) else _from_csv(text)
+    digest = hashlib.sha256(text.encode()).hexdigest()
+    report = ImportReport(NAME, digest, len(table.rows), len(table.rows), cards=1)
+    prices = [(row, list(_prices(row, table))) for row in table.rows]
+    every = [price for _, of_row in prices for price in of_row]
+    _check_scales(every)
+    unit = _currency(every, seller, is_chinese="输入" in text)
+    lines: list[PriceLine] = []
+    for row, of_row in prices:
+        read = [_draft(price, table, unit) for price in of_row]
+        if Meter.INPUT not in row.cells:
+            raise row.complain("", "has no price for input; write free if it costs nothing")
+        for draft in read:
+            reason = doubt_of(draft) if unit == draft.unit else None
+            if reason is not None:
+                given = (draft.what, draft.literal, draft.price)
+                report.note(Action.FLAGGED, reason, row.model, *given)
+        try:
+            lines += _lines(row.model, read)
+        except LineRefused as error:
+            raise row.complain(
+                "", f"is not a valid price line: {error.message.removesuffix('.')}"
+            ) from error
+    report.lines = report.token_prices = report.exact_token_prices = len(lines)
+    return PriceCatalog(NAME, (Card(seller.provider, unit, tuple(lines)),), report)
+
+
+def _prices(row: _Row, table: _Table) -> Iterator[_Price]:
+    for meter, cell in row.cells.items():
+        units = price_units(cell)
+        if not _SCIENTIFIC.fullmatch(units.rest) and re.search("[0-9]", units.rest):
+            symbols = {(each,) for each in _SYMBOL.findall(units.rest)}  # the seller's own unit
+            rest = _SYMBOL.sub("", units.rest).strip()
+            is_number = re.fullmatch("[0-9.,' ]+", rest) and not _MAGNITUDE.search(units.rest)
+            if symbols and is_number:
+                units = replace(units, currencies=units.currencies | symbols, rest=rest)
+        own = _Label(units, partial(row.complain, meter.label))
+        yield _Price(row, meter, units.rest, (*table.labels, row.headings[meter], *row.labels, own))
+
+
+def _declared_scale(price: _Price) -> tuple[int, _Label] | None:
+    """Returns a price's scale (such as per 1K tokens) and the label that declares it, or None."""
+    found: tuple[int, _Label] | None = None
+    for label in price.labels:
+        for scale in sorted(label.units.scales):
+            if scale not in _EXPONENTS:
+                raise label.error(f"is {_per(scale)}; convert the prices to per million tokens")
+            if found is not None and found[0] != scale:
+                raise label.error(f"is {_per(scale)}, but also {_per(found[0])}; remove one")
+            found = scale, label
+    return found
+
+
+def _check_scales(prices: Sequence[_Price]) -> None:
+    """Rejects a price that does not say how many tokens it is for, unless "per million" is a safe
+    assumption.
+    """
+    declared = [_declared_scale(price) for price in prices]
+    unusual = next((each for each in declared if each and each[0] != MILLION), None)
+    for price, found in zip(prices, declared, strict=True):
+        if found is not None or price.number.casefold() in _FREE:
+            continue
+        if unusual is not None:
+            where = f"{price.meter.label} of {price.row.model}"
+            raise unusual[1].error(
+                f"is {_per(unusual[0])}, but {where} has no scale; {_STATE_SCALE}"
+            )
+        for label in price.labels:
+            for scale in sorted(label.units.mentioned_scales - {MILLION}):
+                raise label.error(f"suggests prices {_per(scale)}; {_STATE_SCALE}")
+
+
+def _per(scale: int) -> str:
+    if not scale:
+        return "per something other than tokens"
+    return {1: "per token", MILLION: "per million tokens"}.get(scale, f"per {scale:,} tokens")
+
+
+def _currency(prices: Sequence[_Price], seller: Seller, *, is_chinese: bool) -> str:
+    """Returns the table's single currency, which defaults to the seller's unit."""
+    labels = [label for price in prices for label in price.labels]
+    possible: Currency = ()
+    source: _Label | None = None
+    for label in labels:
+        for currency in sorted(label.units.currencies):
+            if currency == CENTS:
+                raise label.error(
+                    "is in a fraction of a currency; convert to whole units, like USD"
+                )
+            common = tuple(each for each in currency if not possible or each in possible)
+            if not common:
+                raise label.error(f"is in {currency[0]}, and others are in {possible[0]}")
+            possible, source = common, source or label
+    if source is None:
+        for label in labels:
+            for currency in sorted(label.units.mentioned_currencies):
+                if seller.unit not in currency:
+                    advice = f"state the currency in the headings, as in 'input ({seller.unit})'"
+                    raise label.error(f"mentions {currency[0]}; {advice}")
+        return seller.unit
+    return _resolve_sign(possible, source, seller, is_chinese=is_chinese)
+
+
+def _resolve_sign(possible: Currency, source: _Label, seller: Seller, *, is_chinese: bool) -> str:
+    """Resolves an ambiguous currency sign, such as `$` or `¥`, to a currency code."""
+    candidates: Currency
+    if possible == DOLLAR:  # USD price lists are common even in countries that use other dollars
+        candidates = ("USD", seller.unit) if seller.unit in DOLLAR[1:] else ("USD",)
+    elif seller.unit in possible:
+        candidates = (seller.unit,)
+    else:
+        is_yuan = possible[0] == "CNY" and (possible != YEN_SIGN or is_chinese)
+        candidates = possible[:1] if is_yuan else possible
+    if len(candidates) > 1:
+        codes = " or ".join(candidates)
+        raise source.error(f"has an ambiguous currency sign; write {codes}")
+    return candidates[0]
+
+
+def _draft(price: _Price, table: _Table, unit: str) -> Draft:
+    """Converts a price cell to billionths of the currency unit per million tokens."""
+    meter, number = price.meter, price.number
+    cell, error = price.row.cells[meter], price.labels[-1].error
+    if number.casefold() in _FREE:
+        return Draft(meter.label, cell, meter, 0)
+    if table.has_commas and _MAYBE_THOUSANDS.fullmatch(number):
+        raise error(
+            f"is {cell!r}, which is ambiguous in a table with decimal commas; write 1500 or 1,50"
+        )
+    declared = _declared_scale(price)
+    exponent = _EXPONENTS[MILLION if declared is None else declared[0]]
+    try:
+        parsed = parse_amount(_without_exponent(number, exponent), {unit: exponent}, unit=unit)
+    except InvalidArgument as cause:
+        raise error(f"is not a valid price: {cause.message.removesuffix('.')}") from cause
+    if not parsed.steps:
+        raise error("is 0; write free if it costs nothing")
+    return Draft(meter.label, cell, meter, parsed.steps)
+
+
+def _is_missing(meter: Meter, cell: str) -> bool:
+    """Returns whether a cell is empty or has a placeholder such as a dash.
+
+    For input and output, n/a means unknown and does not count as missing.
+    """
+    is_optional = meter not in {Meter.INPUT, Meter.OUTPUT}
+    return not cell or cell in _DASHES or (is_optional and cell.casefold() in _NOT_APPLICABLE)
+
+
+def _unit_label(text: str, error: Callable[[str], SavedTextError]) -> _Label:
+    """Parses the currency or scale in a unit column or key, such as `usd`, `1K tokens` or
+    `EUR/1M`.
+    """
+    is_one_token = re.fullmatch(r"(?i)1|(?:1 )?tokens?", text)
+    units = label_units("per token" if is_one_token else text)
+    symbol = units.rest.strip(" /").upper()
+    if symbol in {"K", "M"} or re.match("[0-9]", symbol):
+        units = label_units(f"per {text}" if "tok" in text.lower() else f"per {text} tokens")
+    elif not units.is_only_units and not units.currencies and _SYMBOL.fullmatch(symbol):
+        units = Units(units.scales, frozenset({(symbol,)}))
+    if not units.is_only_units or not (units.scales or units.currencies):
+        raise error(f"is an unknown unit: {text!r}; write a currency or scale, like USD per 1M")
+    return _Label(units, error)
+
+
+def _without_exponent(cell: str, exponent: int) -> str:
+    """Rewrites a number in scientific notation as a plain decimal."""
+    found = parse_number(Literal(cell.replace(",", "."))) if _SCIENTIFIC.fullmatch(cell) else None
+    steps = None if found is None else found.scaled(exponent)
+    return cell if steps is None else format_amount(steps, "", exponent)
+
+
+def _lines(model: str, drafts: list[Draft]) -> Iterator[PriceLine]:
+    for draft in drafts:
+        price = draft.price or 0
+        yield PriceLine(
+            model, draft.meter, price, flags=LineFlag.ANY | (0 if price else LineFlag.FREE)
+        )
+    priced = frozenset(draft.meter for draft in drafts)
+    for part in _PARTS:
+        whole = None if part in priced else nearest_priced(part, priced)
+        if whole is not None:
+            flags = LineFlag.ANY | LineFlag.SAME_AS
+            yield PriceLine(model, part, 0, flags=flags, same_as=whole)
+
+
+# --- TOML
+
+
+def _is_toml(text: str) -> bool:
+    lines = (line.strip() for line in text.split("\n"))
+    first = next((line for line in lines if line and not line.startswith("#")), "")
+    return bool(re.match(r"""\[["'\w][^\[{]*\]\s*(#.*)?$|[\w"'.-]+\s*=\s*[^,;|\s]""", first))
+
+
+def _from_toml(text: str) -> _Table:
+    table = _Table(labels=list(_toml_comments(text)))
+    for model, prices in parse_toml(text, parse_float=str).items():
+        if model in {"unit", "currency", "per"} and isinstance(prices, str | int):
+            table.labels.append(
+                _unit_label(str(prices).strip(), partial(toml_error, text, [model]))
+            )
+            continue
+        if not isinstance(prices, dict):
+            raise toml_error(
+                text, [model], "is not a model; write a [section] for each model, or a unit setting"
+            )
+        table.rows.append(_toml_row(text, model, prices))
+    if not table.rows:
+        raise SavedTextError("it has no models")
+    return table
+
+
+def _toml_row(text: str, model: str, values: Mapping[str, object]) -> _Row:
+    cells, headings, labels = dict[Meter, str](), dict[Meter, _Label](), list[_Label]()
+    for key, value in values.items():
+        error, heading = partial(toml_error, text, [model, key]), parse_heading(key)
+        if isinstance(value, dict):
+            raise error(f'has a point in its name; write ["{model}.{key}"]')
+        if heading.meter in headings:
+            raise error("has the same meaning as another one")
+        if heading.meter is not None:
+            headings[heading.meter] = _Label(heading.units, error)
+            cell = _toml_number(text, [model, key], value)
+            if not cell or not _is_missing(heading.meter, cell):
+                cells[heading.meter] = cell
+        elif heading.role is Role.UNIT:
+            labels.append(_unit_label(str(value).strip(), error))
+        elif heading.role is Role.NOTE:
+            labels.append(_Label(note_units(str(value)), error))
+        elif heading.role is not Role.IGNORED:
+            raise error(heading.advice)
+    if not cells:
+        raise toml_error(text, [model], "has no price")
+    return _Row(model, cells, _complain_toml(text, model), headings, labels)
+
+
+def _toml_comments(text: str) -> Iterator[_Label]:
+    """Yields the currencies and scales in TOML comments. Only comments at the top of the file set
+    them for the table.
+    """
+    is_top = True
+    for number, line in enumerate(text.split("\n"), start=1):
+        is_top = is_top and not re.match(r"\s*\[|[^#]*[{.]", line)
+        if comment := _TOML_COMMENT.match(line):
+            units = title_units(comment[1])
+            error = partial(_complain_csv(number), "the comment")
+            yield _Label(units if is_top else units.as_mentions(), error)
+
+
+def _toml_number(text: str, place: list[str], value: Any) -> str:  # noqa: ANN401 - out of TOML
+    if isinstance(value, bool) or not isinstance(value, int | str):
+        raise toml_error(text, place, "is not a valid price")
+    return str(value).strip()
+
+
+def _complain_toml(text: str, model: str) -> _Complain:
+    return lambda heading, why: toml_error(text, [model, heading] if heading else [model], why)
+
+
+# --- CSV
+
+
+def _from_csv(text: str) -> _Table:
+    delimiter, head, headings = _find_head(text)
+    table = _Table(has_commas=delimiter == ";")
+    rows = [(line, row) for line, row in _csv_rows(text, delimiter) if any(row) and line != head]
+    body = [(line, row) for line, row in rows if line > head]
+    titles = [(line, row) for line, row in rows if line < head]
+    if body and _is_unit_row(body[0][1]):  # the second line of two-line headings
+        below = zip(headings, [*body.pop(0)[1], *[""] * len(headings)], strict=False)
+        headings = [parse_heading(f"{each.text} {unit}".strip()) for each, unit in below]
+    while body and _is_footnote(body[-1][1]):
+        titles.append(body.pop())
+    for line, row in titles:
+        title = _CELL_BOUNDARY.sub(" ", ",".join(row)).strip()
+        place = f"the {'title' if line < head else 'footnote'} {title!r}"
+        table.labels.append(_Label(title_units(title), partial(_complain_csv(line), place)))
+    model, columns = _columns(headings, head, table, [row for _, row in body])
+    seen: dict[str, int] = {}
+    for line, row in body:
+        complain = _complain_csv(line)
+        if any(row[len(headings) :]):
+            count = f"has {len(row)} cells, but there are {len(headings)} headings"
+            raise complain("", f"{count}; put quotation marks around a cell with {delimiter!r}")
+        cells = list(zip(headings, [*row, *[""] * len(headings)], strict=False))
+        name = cells[model][1]
+        prices = {
+            heading.meter: cell
+            for heading, cell in cells
+            if heading.meter is not None and not _is_missing(heading.meter, cell)
+        }
+        if not name or not prices:
+            raise complain("", f"has no {'price' if name else 'model'}")
+        if name.casefold() in _TOTALS:
+            raise complain("", "is a total, not a model; delete it")
+        if name in seen:
+            raise complain("", f"is a duplicate of {name} on line {seen[name]}")
+        seen[name] = line
+        table.rows.append(_Row(name, prices, complain, columns, list(_row_labels(cells, complain))))
+        numbers = (price_units(cell).rest for cell in prices.values())
+        table.has_commas |= any(map(_DECIMAL_COMMA.fullmatch, numbers))
+    if not table.rows:
+        raise SavedTextError("it has no models below its headings", head)
+    return table
+
+
+def _is_unit_row(row: Sequence[str]) -> bool:
+    units = [label_units(cell) for cell in row if cell]
+    return all(each.is_only_units and (each.scales or each.currencies) for each in units)
+
+
+def _is_footnote(row: Sequence[str]) -> bool:
+    cells = [cell for cell in row if cell]
+    if len(cells) > 1:
+        return False
+    units = title_units(cells[0])
+    has_units = (units.scales or units.currencies) and not re.fullmatch(r"[!-~]+", cells[0])
+    return bool(has_units or _FOOTNOTE.match(cells[0]))
+
+
+def _row_labels(cells: Sequence[tuple[Heading, str]], complain: _Complain) -> Iterator[_Label]:
+    for heading, cell in cells:
+        error = partial(complain, f"the cell {cell!r}")
+        if heading.role is Role.UNIT and cell and cell not in _DASHES:
+            yield _unit_label(cell, error)
+        elif heading.role is Role.NOTE:
+            yield _Label(note_units(cell), error)
+        elif heading.role is not Role.PRICE and re.search(r"(?i)\sper\s|\(per\s|每", cell):
+            yield _Label(title_units(cell).as_mentions(), error)
+
+
+def _columns(
+    headings: Sequence[Heading], line: int, table: _Table, rows: Sequence[Sequence[str]]
+) -> tuple[int, dict[Meter, _Label]]:
+    """Validates the headings and returns the model column and the price columns.
+
+    Units in the other headings are added to the table's labels.
+    """
+    model = min((each for each in headings if each.role is Role.MODEL), key=lambda each: each.rank)
+    columns: dict[Meter, _Label] = {}
+    for index, heading in enumerate(headings):
+        error = partial(_complain_csv(line), f"the column {heading.text!r}")
+        if heading.role is Role.UNKNOWN:
+            raise error(heading.advice)
+        is_second_model = heading.role is Role.MODEL and heading is not model
+        if heading.meter in columns or (is_second_model and heading.rank == model.rank):
+            raise error("has the same meaning as another one")
+        if heading.meter is not None:
+            columns[heading.meter] = _Label(heading.units, error)
+        elif heading.role is not Role.IGNORED:
+            is_title = heading is model or not any(any(row[index : index + 1]) for row in rows)
+            units = heading.units if is_title else heading.units.as_mentions()
+            table.labels.append(_Label(units, error))
+    return headings.index(model), columns
+
+
+def _find_head(text: str) -> tuple[str, int, list[Heading]]:
+    """Finds the header row and returns the delimiter, line number and headings."""
+    without_prices = None
+    for delimiter in _DELIMITERS:
+        for line, cells in _csv_rows(text, delimiter, strict=False):
+            if sum(map(bool, cells)) < 2 or max(map(len, cells)) > MAX_LABEL_CHARACTERS:
+                continue
+            headings = [parse_heading(cell) for cell in cells]
+            roles = {heading.role for heading in headings}
+            if roles >= {Role.MODEL, Role.PRICE}:
+                return delimiter, line, headings
+            if Role.MODEL in roles:
+                without_prices = without_prices or (delimiter, line, headings)
+    if without_prices is not None:
+        return without_prices
+    raise SavedTextError(
+        "it is neither a JSON price catalog nor a table with the headings model, input and output"
+    )
+
+
+def _csv_rows(text: str, delimiter: str, *, strict: bool = True) -> Iterator[tuple[int, list[str]]]:
+    """Yields each CSV row's last line number and its stripped cells."""
+    reader = csv.reader(io.StringIO(text, newline=""), delimiter=delimiter, strict=strict)
+    try:
+        for cells in reader:
+            yield reader.line_num, [cell.strip() for cell in cells]
+    except csv.Error as error:
+        raise SavedTextError(
+            f"its quotation marks do not match: {error}", reader.line_num
+        ) from error
+
+
+def _complain_csv(line: int) -> _Complain:
+    return lambda heading, why: SavedTextError(f"{heading or 'the row'} {why}", line)

@@ -1,0 +1,549 @@
+"""Sends signed read requests, with retries and failover, and decodes responses.
+
+Reads go to the presumed leader, and then to the other nodes in turn. Unless `stale` is set, reads
+are linearizable, so they reflect every receipt already returned. Failed reads are retried until the
+deadline, which is always safe.
+
+Nodes show balances and envelopes only to their owners, so each attempt carries a read token
+(`tallystick_ledger.signing.read_token`), which is a signature over the request.
+"""
+
+import asyncio
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, Sequence
+from dataclasses import dataclass
+from enum import IntEnum
+from functools import partial
+from typing import Any, Final, TypeVar
+
+import grpc
+import grpc.aio
+from google.protobuf.message import Message
+
+from tallystick import limits
+from tallystick.building.envelopes import Sendable, Stored
+from tallystick.environment import Environment
+from tallystick.errors import (
+    AccessDenied,
+    ConnectionFailed,
+    InvalidArgument,
+    ProtocolError,
+    Refused,
+    TallystickError,
+)
+from tallystick.errors.refusals import refused
+from tallystick.reading.history import HistoryRecord, decode_records
+from tallystick.reading.netting_state import NettingState, decode_netting
+from tallystick.reading.node_status import NodeStatus, decode_status
+from tallystick.reading.pagination import Paged
+from tallystick.reading.spending_limits import SpendingLimits
+from tallystick.results import Receipt, outcome_of
+from tallystick.transport.nodes import (
+    GET_ACCOUNTS,
+    GET_CHANNELS,
+    GET_ENVELOPE,
+    GET_HOLDS,
+    GET_LIMITS,
+    GET_NETTING,
+    GET_STATUS,
+    LIST_RECORDS,
+    WATCH,
+    Answer,
+    Node,
+    NodePool,
+    NotConnected,
+    ReadMethod,
+)
+from tallystick.transport.retry import Backoff
+from tallystick.transport.submit_outcomes import connection_error, rpc_error
+from tallystick_ledger.codes import Code
+from tallystick_ledger.errors import LedgerError
+from tallystick_ledger.ids import (
+    AccountId,
+    ChannelId,
+    EnvelopeId,
+    HoldId,
+    LedgerId,
+    PrincipalId,
+    SequenceNumber,
+    TimestampNs,
+)
+from tallystick_ledger.limits import ID_BYTES
+from tallystick_ledger.results import Effect, decode_effects
+from tallystick_ledger.signing import read_token
+from tallystick_ledger.signing.keys import SigningKey
+from tallystick_ledger.state_rows import (
+    AccountRow,
+    ChannelRow,
+    HoldRow,
+    LimitRow,
+    RecoveryRow,
+    Row,
+    ZoneRow,
+)
+from tallystick_proto.v1 import ledger_pb2
+
+_NS_PER_S = 1_000_000_000
+_SIGNED_BYTES: Final = 192  # the envelope's header, without the signature and records
+
+
+class Presence(IntEnum):
+    FOUND = 1
+    NOT_YET = 2  # not found, but it may still be committed
+    NEVER = 3  # not found and expired, so it is safe to pay again
+    NOT_YOURS = 4  # found, but this key cannot read it; see `ANYBODY`
+
+
+ANYBODY: Final = PrincipalId(b"")
+"""The principal to pass for looking up an envelope regardless of its signer.
+
+AUDIT keys can read the envelope. Other keys get NOT_YOURS unless their principal signed it. Older
+nodes reject the request.
+"""
+
+
+@dataclass(frozen=True, slots=True)
+class EnvelopeInfo:
+    """The result of an envelope lookup.
+
+    Attributes:
+        presence: Whether the envelope was found. Unless FOUND, the other attributes are empty.
+        envelope: The envelope's bytes.
+        receipt: The receipt, or None if the envelope was not executed.
+        refusal: The error, if the envelope was committed but not executed.
+        effects: The captures, releases and expiries that the ledger computed.
+    """
+
+    presence: Presence
+    envelope: bytes = b""
+    receipt: Receipt | None = None
+    refusal: Refused | None = None
+    effects: tuple[Effect, ...] = ()
+
+
+_Row = TypeVar("_Row", bound=Row)
+_HasRows = TypeVar(
+    "_HasRows",
+    ledger_pb2.GetAccountsResponse,
+    ledger_pb2.GetChannelsResponse,
+    ledger_pb2.GetHoldsResponse,
+)
+
+
+class Reader:
+    """Sends signed read requests to the nodes, with retries and failover.
+
+    Use it only from the client's event loop.
+    """
+
+    def __init__(
+        self,
+        pool: NodePool,
+        ledger_id: LedgerId,
+        surroundings: Environment,
+        attempt_timeout_s: float,
+    ) -> None:
+        """Creates a reader that connects on first use, and tries another node after
+        `attempt_timeout_s` without a response.
+        """
+        self._pool = pool
+        self._ledger_id = ledger_id
+        self._environment = surroundings
+        self._attempt_timeout_s = attempt_timeout_s
+
+    async def accounts(
+        self,
+        ids: Sequence[AccountId],
+        options: ledger_pb2.ReadOptions,
+        key: SigningKey,
+        deadline_s: float,
+    ) -> list[AccountRow | None]:
+        """Returns each account's row in order, or None if missing or not readable by `key`."""
+        request = partial(ledger_pb2.GetAccountsRequest, options=options)
+        return await self._rows(GET_ACCOUNTS, request, AccountRow, ids, key, deadline_s)
+
+    async def holds(
+        self,
+        ids: Sequence[HoldId],
+        options: ledger_pb2.ReadOptions,
+        key: SigningKey,
+        deadline_s: float,
+    ) -> list[HoldRow | None]:
+        """Returns each hold's row in order, or None if missing or not readable by `key`."""
+        request = partial(ledger_pb2.GetHoldsRequest, options=options)
+        return await self._rows(GET_HOLDS, request, HoldRow, ids, key, deadline_s)
+
+    async def channels(
+        self,
+        ids: Sequence[ChannelId],
+        options: ledger_pb2.ReadOptions,
+        key: SigningKey,
+        deadline_s: float,
+    ) -> list[ChannelRow | None]:
+        """Returns each channel's row in order, or None if missing or not readable by `key`."""
+        request = partial(ledger_pb2.GetChannelsRequest, options=options)
+        return await self._rows(GET_CHANNELS, request, ChannelRow, ids, key, deadline_s)
+
+    async def netting(
+        self, request: ledger_pb2.GetNettingRequest, key: SigningKey, deadline_s: float
+    ) -> NettingState | None:
+        """Returns a deferred unit's netting state, or None if the unit does not exist."""
+        return decode_netting(await self.ask(GET_NETTING, request, key, deadline_s))
+
+    async def limits(
+        self, request: ledger_pb2.GetLimitsRequest, key: SigningKey, deadline_s: float
+    ) -> SpendingLimits:
+        """Returns a principal's spending limits, time zones and pending key recovery."""
+        answer = await self.ask(GET_LIMITS, request, key, deadline_s)
+        return SpendingLimits(
+            all_rows(LimitRow, answer.rows),
+            all_rows(ZoneRow, answer.zones),
+            all_rows(RecoveryRow, answer.recovery),
+        )
+
+    async def pages(
+        self,
+        method: ReadMethod[Any],
+        behind: Callable[[_Row | None], Message],
+        row_type: type[_Row],
+        asked: tuple[SigningKey, float],
+        size: int | None = None,
+    ) -> list[_Row]:
+        """Fetches all pages of a list request and returns their rows.
+
+        `behind` builds the request for the page after a row, or the first page for None. `asked` is
+        the signing key and the timeout per page in seconds. A page shorter than `size`
+        (ROWS_PER_PAGE by default) is the last.
+        """
+        found: list[_Row] = []
+        while True:
+            request = behind(found[-1] if found else None)
+            page = all_rows(row_type, (await self.ask(method, request, *asked)).rows)
+            found += page
+            if len(page) < (size or limits.ROWS_PER_PAGE):
+                return found
+
+    async def envelope(
+        self, request: ledger_pb2.GetEnvelopeRequest, key: SigningKey, deadline_s: float
+    ) -> EnvelopeInfo:
+        """Looks up an envelope on one node, without confirming the result with a second node."""
+        answer = await self.ask(GET_ENVELOPE, request, key, deadline_s)
+        return decode_envelope(answer)
+
+    async def records(
+        self, request: ledger_pb2.ListRecordsRequest, key: SigningKey, deadline_s: float
+    ) -> ledger_pb2.ListRecordsResponse:
+        return await self.ask(LIST_RECORDS, request, key, deadline_s)
+
+    def watch(
+        self, request: ledger_pb2.WatchRequest, key: SigningKey, deadline_s: float
+    ) -> AsyncGenerator[HistoryRecord, None]:
+        """Streams an account's records, resuming on another node after a failure.
+
+        Raises:
+            ConnectionFailed: No node responded for `deadline_s` seconds.
+            AccessDenied, ProtocolError: A node rejected the request itself.
+        """
+        return Paged(self._watched(request, key, deadline_s))
+
+    async def _watched(
+        self, request: ledger_pb2.WatchRequest, key: SigningKey, deadline_s: float
+    ) -> AsyncGenerator[tuple[HistoryRecord, ...], None]:
+        loop = asyncio.get_running_loop()
+        backoff = Backoff(self._environment.jitter)
+        failing_since_s: float | None = None
+        while True:
+            node = self._pool.target
+            try:
+                await node.connect(limits.CONNECT_TIMEOUT_S)
+                async for answer in self._follow(node, request, key):
+                    failing_since_s, backoff = None, Backoff(self._environment.jitter)
+                    if records := decode_records(answer, with_conts=request.with_conts):
+                        yield records
+                    request.from_sequence = answer.next_sequence
+                failure: TallystickError = ConnectionFailed(f"{node.address} stopped responding.")
+            except NotConnected as error:
+                failure = connection_error(str(error), error.advice)
+            except grpc.aio.AioRpcError as error:
+                failure = rpc_error(error, node.address)
+                if isinstance(failure, AccessDenied | ProtocolError):
+                    raise failure from error
+            self._pool.failed(node)
+            failing_since_s = failing_since_s or loop.time()
+            delay_s = backoff.next_delay_s()
+            if loop.time() + delay_s - failing_since_s >= deadline_s:
+                raise failure
+            await asyncio.sleep(delay_s)
+
+    async def _follow(
+        self, node: Node, request: ledger_pb2.WatchRequest, key: SigningKey
+    ) -> AsyncIterator[ledger_pb2.WatchResponse]:
+        """Yields one node's responses to a history subscription, until the stream ends or goes
+        silent.
+        """
+        sent = request.SerializeToString()
+        call = node.follow(WATCH, sent, self._token(WATCH.path, sent, key))
+        answers = aiter(call)
+        try:
+            while True:
+                async with asyncio.timeout(limits.WATCH_SILENCE_S):
+                    answer = await anext(answers)
+                yield answer
+        except StopAsyncIteration:
+            return
+        except TimeoutError:
+            self._pool.silent(node)
+        finally:
+            call.cancel()
+
+    async def lookup(self, stored: Sendable, key: SigningKey) -> Receipt | TallystickError | None:
+        """Returns an envelope's outcome from one node, or None if it is undecided.
+
+        Raises:
+            ConnectionFailed, AccessDenied, ProtocolError: The read failed.
+        """
+        request = envelope_request(stored.envelope_id, stored.principal)
+        info = await self.envelope(request, key, self._attempt_timeout_s)
+        return None if info.presence is Presence.NOT_YET else meaning(info, stored)
+
+    async def status(
+        self,
+        request: ledger_pb2.GetStatusRequest,
+        key: SigningKey | None,
+        deadline_s: float,
+        address: str | None,
+    ) -> NodeStatus:
+        """Returns the status of the node at `address`, or of the presumed leader."""
+        sent = request.SerializeToString()
+        if address is None:
+            answer, node = await self._request_with_retries(GET_STATUS, sent, key, deadline_s)
+            return decode_status(answer, node.address)
+        answer = await self.ask_once(address, GET_STATUS, request, key, deadline_s, patient=True)
+        return decode_status(answer, address)
+
+    async def ask_once(
+        self,
+        address: str,
+        method: ReadMethod[Answer],
+        request: Message,
+        key: SigningKey | None,
+        timeout_s: float,
+        *,
+        patient: bool = False,
+        now_ns: int | None = None,
+    ) -> Answer:
+        """Sends a read request to one node, without retrying.
+
+        `key` is None if the RPC needs no signature. `patient` tries the node even if the last
+        connection attempt failed. `now_ns` is the read token's time, by default the local clock's.
+
+        Raises:
+            ConnectionFailed, AccessDenied, ProtocolError: The read failed.
+        """
+        sent = request.SerializeToString()
+        node = self._pool.node(address)
+        try:
+            await node.connect(min(timeout_s, limits.CONNECT_TIMEOUT_S), patient=patient)
+            token = self._token(method.path, sent, key, now_ns)
+            return await node.ask(method, sent, token, timeout_s)
+        except NotConnected as error:
+            raise ConnectionFailed(f"{error}.", advice=error.advice) from error
+        except grpc.aio.AioRpcError as error:
+            raise rpc_error(error, address) from error
+
+    def _token(
+        self, path: str, request: bytes, key: SigningKey | None, now_ns: int | None = None
+    ) -> bytes | None:
+        if key is None:
+            return None
+        now_ns = self._environment.now_ns() if now_ns is None else now_ns
+        expires_at_ns = now_ns + limits.READ_TOKEN_LIFETIME_S * _NS_PER_S
+        token = read_token.sign(key, self._ledger_id, path, request, TimestampNs(expires_at_ns))
+        return token.encode()
+
+    async def _rows(
+        self,
+        method: ReadMethod[_HasRows],
+        request: Callable[..., Message],
+        row_type: type[_Row],
+        ids: Sequence[bytes],
+        key: SigningKey,
+        deadline_s: float,
+    ) -> list[_Row | None]:
+        rows: list[_Row | None] = []
+        for part in id_parts(ids):
+            answer = await self.ask(method, request(ids=part), key, deadline_s)
+            rows += decode_rows(row_type, answer.rows, len(part) // ID_BYTES)
+        return rows
+
+    async def ask(
+        self,
+        method: ReadMethod[Answer],
+        request: Message,
+        key: SigningKey | None,
+        deadline_s: float,
+    ) -> Answer:
+        """Sends a read request, trying each node until one responds.
+
+        Raises:
+            ConnectionFailed, AccessDenied, ProtocolError: The read failed.
+        """
+        sent = request.SerializeToString()
+        answer, _ = await self._request_with_retries(method, sent, key, deadline_s)
+        return answer
+
+    async def ask_node(
+        self,
+        address: str,
+        method: ReadMethod[Answer],
+        request: Message,
+        deadline_s: float,
+        key: SigningKey | None = None,
+    ) -> Answer:
+        """Sends a read request to one node, retrying until the deadline.
+
+        Raises:
+            ConnectionFailed: The node did not respond before the deadline.
+            AccessDenied, ProtocolError: The node rejected the request itself.
+        """
+        sent = request.SerializeToString()
+        answer, _ = await self._request_with_retries(method, sent, key, deadline_s, address)
+        return answer
+
+    async def _request_with_retries(
+        self,
+        method: ReadMethod[Answer],
+        request: bytes,
+        key: SigningKey | None,
+        deadline_s: float,
+        address: str | None = None,
+    ) -> tuple[Answer, Node]:
+        """Sends a request with retries, and returns the response and the responding node.
+
+        Tries each node in turn, or only the one at `address` if given.
+
+        Raises:
+            ConnectionFailed: No node responded before the deadline.
+            AccessDenied, ProtocolError: A node rejected the request itself.
+        """
+        loop = asyncio.get_running_loop()
+        give_up_at = loop.time() + deadline_s
+        backoff = Backoff(self._environment.jitter)
+        # Even with a short deadline, leave time to retry on another node or connection.
+        attempt_s = min(self._attempt_timeout_s, max(deadline_s / 2, limits.SILENCE_S))
+        while True:
+            node = self._pool.target if address is None else self._pool.node(address)
+            left_s = give_up_at - loop.time()
+            try:
+                connect_s = min(max(left_s, 0.0), limits.CONNECT_TIMEOUT_S)
+                await node.connect(connect_s, patient=address is not None)
+                timeout_s = min(max(left_s, 0.001), attempt_s)
+                token = self._token(method.path, request, key)
+                return await node.ask(method, request, token, timeout_s), node
+            except NotConnected as error:
+                failure: TallystickError = connection_error(str(error), error.advice)
+            except grpc.aio.AioRpcError as error:
+                failure = rpc_error(error, node.address)
+                if isinstance(failure, AccessDenied | ProtocolError):
+                    raise failure from error
+            if address is None:
+                self._pool.failed(node)
+            delay_s = backoff.next_delay_s()
+            if loop.time() + delay_s >= give_up_at:
+                raise failure
+            await asyncio.sleep(delay_s)
+
+
+def id_parts(ids: Sequence[bytes], limit: int = limits.MAX_IDS_PER_READ) -> Iterator[bytes]:
+    """Validates IDs and yields them concatenated, in batches of at most `limit`.
+
+    Raises:
+        InvalidArgument: An ID is not 16 bytes long.
+    """
+    for each in ids:
+        if len(each) != ID_BYTES:
+            shown = repr(each) if type(each) is not bytes else each.hex()
+            raise InvalidArgument(f"Invalid id: {shown}. Expected 16 bytes.")
+    for start in range(0, len(ids), limit):
+        yield b"".join(ids[start : start + limit])
+
+
+def decode_rows(row_type: type[_Row], rows: bytes, count: int) -> list[_Row | None]:
+    """Decodes exactly `count` state rows, with None for each missing (all-zero) row.
+
+    Raises:
+        ProtocolError: The data is not `count` valid rows of this type.
+    """
+    size = row_type.LAYOUT.size
+    if len(rows) != count * size:
+        raise ProtocolError(
+            f"A node returned {len(rows)} bytes. Expected {count} rows of {size} bytes each."
+        )
+    parts = (rows[start : start + size] for start in range(0, len(rows), size))
+    try:
+        return [row_type.decode(part) if any(part) else None for part in parts]
+    except LedgerError as error:
+        raise ProtocolError(f"A node returned an invalid row: {error}") from error
+
+
+def all_rows(row_type: type[_Row], rows: bytes) -> list[_Row]:
+    """Decodes concatenated rows, skipping all-zero ones.
+
+    Raises:
+        ProtocolError: The data is not valid rows of this type.
+    """
+    count = len(rows) // row_type.LAYOUT.size
+    return [row for row in decode_rows(row_type, rows, count) if row is not None]
+
+
+def decode_envelope(answer: ledger_pb2.GetEnvelopeResponse) -> EnvelopeInfo:
+    """Converts a `GetEnvelope` response to an `EnvelopeInfo`.
+
+    Raises:
+        ProtocolError: The response is invalid.
+    """
+    try:
+        return _decode_envelope(answer)
+    except (LedgerError, InvalidArgument, ValueError) as error:
+        raise ProtocolError(f"Invalid envelope response from a node: {error}") from error
+
+
+def meaning(info: EnvelopeInfo, stored: Sendable) -> Receipt | TallystickError:
+    """Converts a conclusive envelope lookup to the receipt or error for the envelope `stored`."""
+    outcome = info.receipt or info.refusal
+    if outcome is None:
+        return refused(Code.TOO_LATE, stored.envelope_id)
+    if info.envelope[:_SIGNED_BYTES] != stored.envelope[:_SIGNED_BYTES]:
+        return refused(Code.ID_CONFLICT, stored.envelope_id)
+    return outcome
+
+
+def _decode_envelope(answer: ledger_pb2.GetEnvelopeResponse) -> EnvelopeInfo:
+    presence = Presence(answer.presence)
+    if presence is not Presence.FOUND:
+        return EnvelopeInfo(presence)
+    stored = Stored.from_bytes(answer.envelope)
+    outcome = outcome_of(
+        stored.envelope_id,
+        answer.code,
+        stored.record_count,
+        (answer.first_sequence, answer.timestamp_ns),
+        answer.results,
+    )
+    return EnvelopeInfo(
+        presence,
+        answer.envelope,
+        outcome if isinstance(outcome, Receipt) else None,
+        outcome if isinstance(outcome, Refused) else None,
+        tuple(decode_effects(answer.effects)),
+    )
+
+
+def envelope_request(
+    by: "EnvelopeId | SequenceNumber | int", principal: PrincipalId | None
+) -> ledger_pb2.GetEnvelopeRequest:
+    if isinstance(by, int):
+        return ledger_pb2.GetEnvelopeRequest(sequence=by)
+    if principal is None:
+        raise InvalidArgument("Looking up an envelope by ID requires its signer's principal.")
+    key = ledger_pb2.EnvelopeKey(envelope_id=by, principal=principal)
+    return ledger_pb2.GetEnvelopeRequest(key=key)

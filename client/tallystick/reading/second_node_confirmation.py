@@ -1,0 +1,360 @@
+"""Confirms rejections and log time with other nodes, instead of trusting a single node.
+
+A malicious node could withhold an envelope, report it as rejected, and commit it after the payer
+pays again. "Not paid" therefore requires two nodes. The client looks up the envelope's ID on
+another node:
+
+- If the envelope is found, that node's result is the outcome.
+- If it is not found and the node's log time is past `valid_until`, it never will be committed. The
+  time is read before the envelope, so nothing can be committed in between.
+- Otherwise the outcome is undecided.
+
+Envelopes are dated by the local clock. If ledger time is ahead, they use ledger time instead, but
+only if a majority confirms it. Otherwise a malicious node could make the client sign envelopes that
+become valid in a year.
+
+The first node is trusted if it is the only node, or if the client's key may not read the envelope
+(wrong principal or scope). If the other nodes deny the lookup for another reason, such as local
+clock skew, the rejection is also an `OutcomeUnknown`.
+"""
+
+import asyncio
+import math
+from collections.abc import AsyncIterator, Callable, Hashable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from functools import partial
+from typing import Final, TypeVar
+
+import grpc
+import grpc.aio
+from google.protobuf.message import Message
+
+from tallystick import limits
+from tallystick.building.envelopes import Sendable
+from tallystick.errors import (
+    AccessDenied,
+    ConfigurationError,
+    ConnectionFailed,
+    ProtocolError,
+    TallystickError,
+    TooLate,
+)
+from tallystick.keys.signers import Signers
+from tallystick.reading.read_requests import (
+    EnvelopeInfo,
+    Presence,
+    Reader,
+    decode_envelope,
+    envelope_request,
+    meaning,
+)
+from tallystick.results import Receipt
+from tallystick.transport.nodes import GET_ENVELOPE, GET_STATUS, Answer, NodePool, ReadMethod
+from tallystick.transport.submit_outcomes import Verdict, gist, is_done
+from tallystick.transport.unconfirmed_refusals import unsettled
+from tallystick_ledger.codes import Code
+from tallystick_ledger.encoding.envelope import HEADER
+from tallystick_ledger.ids import PrincipalId, PublicKey
+from tallystick_ledger.signing.keys import SigningKey
+from tallystick_proto.v1 import ledger_pb2
+
+_SIGNER: Final = HEADER.slice_of("signer")
+_Fact = TypeVar("_Fact", bound=Hashable)
+_NS_PER_S: Final = 1_000_000_000
+_UNAUTHENTICATED: Final = grpc.StatusCode.UNAUTHENTICATED
+# in a node's message when clock skew invalidates a token
+CLOCKS_DIFFER: Final = "token is not good"
+_KEY_OVER: Final = (Code.KEY_REVOKED, Code.KEY_EXPIRED)
+
+
+@dataclass(frozen=True, slots=True)
+class _Question:
+    """A query for an envelope's outcome, with the key that signs the query and the envelope's
+    expiry (0 if unknown).
+    """
+
+    request: ledger_pb2.GetEnvelopeRequest
+    key: SigningKey
+    valid_until_ns: int
+
+
+class Confirmer:
+    """Cross-checks one node's rejections, read results and log time with other nodes.
+
+    `time_ns` is the latest ledger time that a majority has confirmed, or 0.
+    """
+
+    def __init__(
+        self,
+        pool: NodePool,
+        reader: Reader,
+        signers: Signers,
+        clock_ns: Callable[[], int],
+        attempt_timeout_s: float,
+    ) -> None:
+        """Creates a confirmer without sending a request. `clock_ns` is the local clock, and
+        `attempt_timeout_s` is the timeout per node.
+        """
+        self._pool = pool
+        self._reader = reader
+        self._signers = signers
+        self._clock_ns = clock_ns
+        self._timeout_s = attempt_timeout_s
+        self._asked_time_s = -math.inf
+        self._helpful = ""  # the last node that responded, tried first to avoid dead nodes
+        self.time_ns = 0
+
+    def is_news(self, node_ns: int) -> bool:
+        """Whether a node's time is well ahead of both the local clock and the last confirmed log
+        time.
+        """
+        earliest_ns = node_ns - limits.CLOCKS_DIFFER_NS
+        return earliest_ns > self._clock_ns() and earliest_ns > self.time_ns
+
+    async def note_time(self, node_ns: int) -> None:
+        """Refreshes the confirmed log time if a node reports a later time and a refresh is due."""
+        now_s = asyncio.get_running_loop().time()
+        if self.is_news(node_ns) and now_s - self._asked_time_s >= limits.ASK_TIME_EVERY_S:
+            self._asked_time_s = now_s
+            await self.ask_time()
+
+    async def ask_time(self) -> None:
+        """Advances `time_ns` to the log time that a majority of the nodes have reached."""
+        said = await asyncio.gather(*map(self._log_time, self._pool.witnesses))
+        self.time_ns = max(self.time_ns, sorted(said, reverse=True)[len(said) // 2])
+
+    async def same(
+        self,
+        method: ReadMethod[Answer],
+        request: Message,
+        key: SigningKey,
+        read: Callable[[Answer], _Fact | Message],
+    ) -> _Fact | None:
+        """Queries all nodes and returns a result that two agree on, or None.
+
+        `read` extracts the value to compare, or returns a follow-up request for the same node.
+        """
+
+        async def ask(address: str) -> _Fact | None:
+            said: _Fact | Message = request
+            try:
+                while isinstance(said, Message):
+                    said = read(
+                        await self._reader.ask_once(address, method, said, key, self._timeout_s)
+                    )
+            except TallystickError:
+                return None
+            return said
+
+        asked = [asyncio.create_task(ask(address)) for address in self._pool.witnesses]
+        heard: set[_Fact] = set()
+        try:
+            for answered in asyncio.as_completed(asked):
+                fact = await answered
+                if fact is not None:
+                    if self._pool.is_lone or fact in heard:
+                        return fact
+                    heard.add(fact)
+        finally:
+            for task in asked:
+                task.cancel()
+        return None
+
+    async def judge(
+        self, stored: Sendable, verdict: Verdict | None = None, source: str = ""
+    ) -> Verdict | None:
+        """Returns an envelope's confirmed outcome, or None if it is still undecided.
+
+        `verdict` is the outcome, if any, that the node at address `source` reported.
+        """
+        if _is_late(verdict) and self._clock_ns() <= stored.valid_until_ns >= self.time_ns:
+            await self.ask_time()
+        said = await self._judge(stored, verdict, source)
+        is_behind = self._clock_ns() <= stored.valid_until_ns < self.time_ns
+        return self._ahead(stored) if _is_late(said) and is_behind else said
+
+    async def _judge(
+        self, stored: Sendable, verdict: Verdict | None, source: str
+    ) -> Verdict | None:
+        signer = PublicKey(stored.envelope[_SIGNER])
+        whose = stored.principal if any(stored.principal) else self._signers.principal_of(signer)
+        if isinstance(verdict, Receipt) and not verdict.sequence:
+            # Rejected because the key is revoked or expired, so nodes that agree deny this key's
+            # lookup.
+            key = self._signers.key_of(signer)
+        else:
+            key = self._key(whose)
+        if key is None or (verdict is not None and self._pool.is_lone):
+            return verdict
+        request = envelope_request(stored.envelope_id, whose)
+        question = _Question(request, key, stored.valid_until_ns)
+        heard = [] if verdict is None else [gist(verdict)]
+        others = [each for each in self._pool.witnesses if verdict is None or each != source]
+        try:
+            async for info in self._answers(others, question):
+                said = meaning(info, stored)
+                if self._pool.is_lone or (not heard and is_done(said)) or gist(said) in heard:
+                    return said
+                heard.append(gist(said))
+        except AccessDenied as error:
+            return (
+                verdict
+                if verdict is None or _explains(error, verdict)
+                else _as_unconfirmed(verdict, stored)
+            )
+        return None
+
+    async def find(
+        self,
+        request: ledger_pb2.GetEnvelopeRequest,
+        key: SigningKey,
+        deadline_s: float,
+        valid_until_ns: int = 0,
+    ) -> EnvelopeInfo:
+        """Looks up an envelope. If the result is negative, such as not found, confirms it with a
+        second node.
+
+        `deadline_s` is a timeout. `valid_until_ns` is the envelope's expiry, if known.
+
+        Raises:
+            ConnectionFailed, AccessDenied, ProtocolError: The read failed.
+        """
+        first = await self._first(request, key, deadline_s)
+        now_ns = max(self._clock_ns(), self.time_ns)
+        is_open = first.presence is Presence.NOT_YET and not 0 < valid_until_ns < now_ns
+        is_good = first.receipt is not None and is_done(first.receipt)
+        if is_open or is_good or request.options.stale or request.WhichOneof("by") != "key":
+            return first
+        heard: list[Hashable] = []
+        question = _Question(request, key, valid_until_ns)
+        async for info in self._answers(self._pool.witnesses, question):
+            said = info.presence, gist(info.receipt or info.refusal)
+            if self._pool.is_lone or said in heard:
+                return info
+            heard.append(said)
+        if first.presence is Presence.FOUND:
+            raise ConnectionFailed("No second node confirmed the envelope's outcome.")
+        return EnvelopeInfo(Presence.NOT_YET)
+
+    async def _first(
+        self, request: ledger_pb2.GetEnvelopeRequest, key: SigningKey, deadline_s: float
+    ) -> EnvelopeInfo:
+        """Looks up an envelope, trying the other nodes if the first rejects the request."""
+        try:
+            return await self._reader.envelope(request, key, deadline_s)
+        except (AccessDenied, ProtocolError):
+            for address in () if self._pool.is_lone else self._pool.witnesses:
+                with suppress(TallystickError):
+                    return await self._look_up(address, _Question(request, key, 0))
+            raise
+
+    def _ahead(self, stored: Sendable) -> TooLate:
+        """Returns a retryable `TooLate` error for an envelope that expired because the local clock
+        is behind log time.
+        """
+        moment = datetime.fromtimestamp(self.time_ns // _NS_PER_S, UTC)
+        error = TooLate(
+            Code.TOO_LATE,
+            stored.envelope_id,
+            message=(
+                "The envelope expired because ledger time is ahead of this machine's "
+                f"clock. Ledger time is {moment:%Y-%m-%d %H:%M:%S} UTC."
+            ),
+            advice="Retry the call. The SDK will use ledger time from now on.",
+        )
+        error.retryable = True
+        return error
+
+    def _key(self, whose: PrincipalId | None) -> SigningKey | None:
+        """Returns a key that can read the principal's envelopes, or None."""
+        if whose is None:
+            return None
+        try:
+            return self._signers.key_to_read(None, whose)
+        except ConfigurationError:
+            return None
+
+    async def _answers(
+        self, addresses: Sequence[str], question: _Question
+    ) -> AsyncIterator[EnvelopeInfo]:
+        """Yields each node's response to an envelope lookup, if it is conclusive.
+
+        Raises:
+            AccessDenied: A node denied the request, and no other node responded.
+        """
+        denied: AccessDenied | None = None
+        has_answer = False
+        for address in sorted(addresses, key=lambda each: each != self._helpful):
+            try:
+                info = await self._look_up(address, question)
+                self._helpful, has_answer = address, True
+                if info.presence is Presence.NOT_YET:
+                    log_time_ns = await self._log_time(address) if question.valid_until_ns else 0
+                    if log_time_ns <= question.valid_until_ns:
+                        continue
+                    # it may have been committed since
+                    info = await self._look_up(address, question)
+                    if info.presence is Presence.NOT_YET:
+                        info = EnvelopeInfo(Presence.NEVER)
+            except AccessDenied as error:
+                denied = denied or error
+                continue
+            except TallystickError:
+                continue
+            yield info
+        if denied is not None and not has_answer:
+            raise denied
+
+    async def _look_up(self, address: str, question: _Question) -> EnvelopeInfo:
+        ask = partial(
+            self._reader.ask_once,
+            address,
+            GET_ENVELOPE,
+            question.request,
+            question.key,
+            self._timeout_s,
+        )
+        try:
+            return decode_envelope(await ask())
+        except AccessDenied:
+            if self.time_ns <= self._clock_ns() + limits.CLOCKS_DIFFER_NS:
+                raise
+        return decode_envelope(await ask(now_ns=self.time_ns))  # this machine's clock may be slow
+
+    async def _log_time(self, address: str) -> int:
+        """Returns a node's log time from a linearizable read, or 0 on failure."""
+        request = ledger_pb2.GetStatusRequest(linearizable=True)
+        try:
+            answer = await self._reader.ask_once(
+                address, GET_STATUS, request, None, self._timeout_s
+            )
+        except TallystickError:
+            return 0
+        return answer.log_time_ns
+
+
+def _explains(denied: AccessDenied, verdict: Verdict) -> bool:
+    """Whether the first node's result can be trusted, given the reason that another node denied the
+    confirming lookup.
+
+    It does if the key's scope cannot read envelopes, or if the key is revoked or expired, which
+    also explains the rejection.
+    """
+    call = denied.__cause__
+    if not isinstance(call, grpc.aio.AioRpcError) or call.code() is not _UNAUTHENTICATED:
+        return True
+    if CLOCKS_DIFFER in (call.details() or "") or not isinstance(verdict, Receipt):
+        return False
+    return all(result.code in _KEY_OVER for _, result in verdict.refusals)
+
+
+def _as_unconfirmed(verdict: Verdict, stored: Sendable) -> Verdict:
+    """Converts an unconfirmed rejection to an `OutcomeUnknown` error."""
+    error = verdict.error() if isinstance(verdict, Receipt) else verdict
+    return verdict if error is None else unsettled(error, stored)
+
+
+def _is_late(verdict: Verdict | None) -> bool:
+    return isinstance(verdict, TooLate) and verdict.refusal is Code.TOO_LATE

@@ -1,0 +1,125 @@
+"""Reads that two nodes must agree on: `client.confirmed`.
+
+    (hold,) = await client.confirmed.rows(HoldRow, [hold_id])
+    (paid,) = await client.confirmed.records([receipt.sequence])
+
+Other reads trust a single node. Use these before an irreversible action, such as paying on another
+ledger, so that one malicious node cannot fake a hold or a payment. They cost one request per node.
+A client that knows only one node trusts it.
+"""
+
+import asyncio
+from collections.abc import Callable, Hashable, Sequence
+from typing import TypeVar
+
+from google.protobuf.message import Message
+
+from tallystick.base.connection import Connection
+from tallystick.errors import ConnectionFailed, ProtocolError
+from tallystick.keys.keyfile import Signer
+from tallystick.reading.read_requests import decode_envelope, envelope_request
+from tallystick.resources.base import Resource
+from tallystick.resources.rows import decode_rows, pages_of_keys
+from tallystick.transport.nodes import GET_ENVELOPE, GET_ROWS, Answer, ReadMethod
+from tallystick.transport.retry import Backoff, TimeLeft
+from tallystick_ledger.encoding.envelope import Envelope
+from tallystick_ledger.errors import LedgerError
+from tallystick_ledger.records import Raw, Record, decode
+from tallystick_ledger.signing.keys import SigningKey
+from tallystick_ledger.state_rows import Row
+from tallystick_proto.v1 import ledger_pb2
+
+_Row = TypeVar("_Row", bound=Row)
+_Fact = TypeVar("_Fact", bound=Hashable)
+
+
+class Confirmed(Resource):
+    """Reads rows and records with confirmation by a second node."""
+
+    async def rows(
+        self,
+        kind: type[_Row],
+        keys: Sequence[bytes | int],
+        *,
+        signer: Signer | SigningKey | None = None,
+        deadline_s: float | None = None,
+    ) -> list[_Row | None]:
+        """Returns the rows for `keys` that two nodes agree on, with None where missing.
+
+        Works like `client.rows.get`.
+
+        Raises:
+            ConnectionFailed: No two nodes agreed in time, possibly because the rows keep changing.
+            AccessDenied, ProtocolError, InvalidArgument: See `client.rows.get`.
+        """
+        found: list[_Row | None] = []
+        for part in pages_of_keys(kind, keys):
+            request = ledger_pb2.GetRowsRequest(table=kind.TABLE, keys=part)
+            rows = await agreed(
+                self._connection, GET_ROWS, request, lambda said: said.rows, signer, deadline_s
+            )
+            found += decode_rows(kind, ledger_pb2.GetRowsResponse(rows=rows))
+        return found
+
+    async def records(
+        self,
+        sequences: Sequence[int],
+        *,
+        signer: Signer | SigningKey | None = None,
+        deadline_s: float | None = None,
+    ) -> list[Record | Raw | None]:
+        """Returns executed records by sequence number, confirmed by two nodes.
+
+        Only records signed by the caller's principal can be read.
+
+        Returns:
+            The records in order, with None for any that is not found or did not take effect.
+
+        Raises:
+            ConnectionFailed: No two nodes agreed in time.
+            AccessDenied, ProtocolError: The read failed.
+        """
+        found: dict[int, Record | Raw] = {}
+        envelope, receipt = b"", None
+        for sequence in sorted(set(sequences)):
+            if receipt is None or sequence >= receipt.sequence + receipt.record_count:
+                request = envelope_request(sequence, None)
+                said = await agreed(
+                    self._connection, GET_ENVELOPE, request, _placed, signer, deadline_s
+                )
+                info = decode_envelope(ledger_pb2.GetEnvelopeResponse.FromString(said))
+                envelope, receipt = info.envelope, info.receipt
+            if receipt is not None and receipt[index := sequence - receipt.sequence].ok:
+                try:
+                    found[sequence] = decode(Envelope.parse(envelope).record_with_conts(index))
+                except LedgerError as error:
+                    raise ProtocolError(f"Failed to decode record {sequence}: {error}.") from error
+        return [found.get(sequence) for sequence in sequences]
+
+
+async def agreed(
+    connection: Connection,
+    method: ReadMethod[Answer],
+    request: Message,
+    read: Callable[[Answer], _Fact | Message],
+    signer: Signer | SigningKey | None,
+    deadline_s: float | None,
+) -> _Fact:
+    """Repeats a read until two nodes return the same result, and returns it."""
+    key, within_s = connection.asking(signer, deadline_s)
+    time, backoff = TimeLeft(within_s), Backoff(connection.environment.jitter)
+    while (fact := await connection.witnesses.same(method, request, key, read)) is None:
+        if time.is_over:
+            raise ConnectionFailed("No two nodes returned the same response.")
+        # Raises the underlying error if no node responds or the key is rejected.
+        await connection.reader.ask(method, request, key, within_s)
+        await asyncio.sleep(backoff.next_delay_s())
+    return fact
+
+
+def _placed(answer: ledger_pb2.GetEnvelopeResponse) -> bytes:
+    """Serializes a lookup response for comparison, without `next_sequence`, which varies between
+    nodes.
+    """
+    answer.next_sequence = 0
+    return answer.SerializeToString()

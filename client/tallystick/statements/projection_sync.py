@@ -1,0 +1,115 @@
+"""Updates the local cache of postings (the projection) from the ledger, and checks that the
+balances match.
+
+Timestamps are unique and increase with sequence numbers, so the unapplied entries are exactly those
+after the last applied timestamp. Nodes find them by index, without a scan.
+"""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from tallystick.client import Client
+from tallystick.errors import InvalidArgument
+from tallystick.limits import MAX_PAGE_RECORDS
+from tallystick.reading.history import HistoryFilter
+from tallystick.statements.sqlite_projection import Projection
+from tallystick.statements.statement import Columns
+from tallystick_ledger.ids import AccountId
+from tallystick_ledger.state_rows import AccountRow
+
+
+@dataclass(frozen=True, slots=True)
+class Compared:
+    """The result of comparing the balances in the local cache of postings with the ledger's.
+
+    Attributes:
+        log_time_ns: The projection contains everything committed before this time.
+        differing: The accounts whose balances differ from the ledger's.
+    """
+
+    log_time_ns: int
+    differing: tuple[AccountId, ...]
+
+
+def catch_up(client: Client, projection: Projection, accounts: Sequence[AccountId]) -> None:
+    """Applies the accounts' new history entries to the local cache of postings.
+
+    Raises:
+        InvalidArgument: An account does not exist, or the key cannot read it.
+        TallystickError: A read failed. Entries already applied are kept.
+    """
+    unknown = [each for each in accounts if projection.followed(each) is None]
+    if unknown:
+        for account, row in zip(unknown, client.accounts.get_many(unknown), strict=True):
+            if row is None:
+                raise _unreadable(account)
+            projection.add(account, row.owner, row.unit)
+    for account in accounts:
+        _follow(client, projection, account)
+
+
+def _follow(client: Client, projection: Projection, account: AccountId) -> None:
+    state = projection.followed(account)
+    wanted = HistoryFilter(since_ns=0 if state is None else state.resume_ns)
+    token = b""
+    while True:
+        page = client.history.page(
+            account,
+            wanted=wanted,
+            oldest_first=True,
+            page_size=MAX_PAGE_RECORDS,
+            page_token=token,
+            with_conts=True,
+        )
+        # Only the last page shows how far the history is complete.
+        reached = 0 if page.page_token else page.next_sequence
+        projection.book(account, page.records, reached)
+        token = page.page_token
+        if not token:
+            return
+
+
+def compare(client: Client, projection: Projection, accounts: Sequence[AccountId]) -> Compared:
+    """Updates the local cache of postings, and finds accounts whose cached balances differ from the
+    ledger's.
+
+    The reads are linearizable, but the ledger can change concurrently. Its balances must therefore
+    match the projection at some point between two updates, one before and one after the read.
+
+    Raises:
+        TallystickError: See `catch_up`.
+    """
+    log_time_ns = client.status(linearizable=True).log_time_ns
+    catch_up(client, projection, accounts)
+    before = [_state(projection, account) for account in accounts]
+    found = client.accounts.get_many(accounts)
+    rows = [_readable(account, row) for account, row in zip(accounts, found, strict=True)]
+    catch_up(client, projection, accounts)
+    differing = tuple(
+        account
+        for account, row, (columns, resume_ns) in zip(accounts, rows, before, strict=True)
+        if _columns(row) not in projection.passed(account, columns, resume_ns)
+    )
+    return Compared(log_time_ns, differing)
+
+
+def _readable(account: AccountId, row: AccountRow | None) -> AccountRow:
+    if row is None:
+        raise _unreadable(account)
+    return row
+
+
+def _unreadable(account: AccountId) -> InvalidArgument:
+    return InvalidArgument(
+        f"Account {account.hex()} not found, or not visible to this key.",
+        advice="Pass a key of its owner, or an AUDIT key, with --key.",
+    )
+
+
+def _state(projection: Projection, account: AccountId) -> tuple[Columns, int]:
+    state = projection.followed(account)
+    return (Columns(), 0) if state is None else (state.columns, state.resume_ns)
+
+
+def _columns(row: AccountRow) -> Columns:
+    return Columns(row.debits_pending, row.debits_posted, row.credits_pending, row.credits_posted)

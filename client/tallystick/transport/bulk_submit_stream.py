@@ -1,0 +1,293 @@
+"""Streams for bulk submission of signed envelopes.
+
+A `SubmitStream` avoids one call per message. Responses arrive in order, so they need no tags.
+`send` waits while `STREAM_WINDOW` messages are in flight.
+
+Each gRPC stream is one attempt in the sense of `submit_retry_loop.py`. It ends when its node dies
+or returns a retryable code (OVERLOADED, NOT_LEADER, UNAVAILABLE). A new stream then resends all
+pending messages, in order and unchanged. Envelopes that were already committed return DUPLICATE
+with their original results, so nothing is executed twice.
+
+Doubt works as in `submit_outcomes`: after an attempt without a response, a rejection that depends
+on time or state is not final, and the message is resent until its deadline. A second node must
+confirm any rejection, or the outcome is unknown.
+"""
+
+import asyncio
+from collections.abc import Iterator
+from dataclasses import dataclass, replace
+from types import TracebackType
+from typing import Self
+
+import grpc
+import grpc.aio
+
+from tallystick import limits
+from tallystick.building.envelopes import Stored, envelope_bytes, is_broken, split
+from tallystick.environment import Environment
+from tallystick.errors import ConnectionFailed, InvalidArgument, Refused
+from tallystick.errors.refusals import refused
+from tallystick.results import OUTCOME, Receipt, outcome_of, split_results
+from tallystick.transport.nodes import Node, NodePool
+from tallystick.transport.retry import Backoff
+from tallystick.transport.submit_outcomes import (
+    ELSEWHERE,
+    FULL,
+    STATE_DEPENDENT_CODES,
+    Lookup,
+    Step,
+    Waiting,
+    gist,
+    is_done,
+    note_rpc_failure,
+)
+from tallystick.transport.submit_retry_loop import Delivery
+from tallystick_ledger.codes import FIRST_RESULT_CODE, Code
+from tallystick_ledger.limits import RESULT_BYTES
+from tallystick_proto.transport import wire
+
+_Call = grpc.aio.StreamStreamCall[bytes, wire.SubmitResponse]
+
+
+@dataclass(frozen=True, slots=True)
+class MessageOutcome:
+    """The outcomes of all envelopes in one message.
+
+    Attributes:
+        message: The envelopes that were sent.
+        outcomes: 32 bytes per envelope, as defined in ledger.proto.
+        results: 16 bytes per committed record, or empty if all are OK.
+    """
+
+    message: bytes
+    outcomes: bytes
+    results: bytes
+
+    @property
+    def envelope_count(self) -> int:
+        return len(self.outcomes) // OUTCOME.size
+
+    @property
+    def ok(self) -> bool:
+        """Whether every record of every envelope took effect."""
+        return not any(self.results) and all(
+            code in (Code.OK, Code.DUPLICATE) for code, *_ in OUTCOME.iter_unpack(self.outcomes)
+        )
+
+    def __iter__(self) -> Iterator[Receipt | Refused]:
+        """Yields a receipt or a `Refused` error for each envelope, in order."""
+        answers = split_results(self.outcomes, self.results)
+        for envelope, (code, count, placed, results) in zip(
+            split(self.message), answers, strict=False
+        ):
+            envelope_id = Stored.from_bytes(envelope).envelope_id
+            if code and code < FIRST_RESULT_CODE:
+                yield refused(Code(code), envelope_id)
+            else:
+                yield outcome_of(envelope_id, code, count, placed, results or b"")
+
+
+class SubmitStream(Delivery[MessageOutcome]):
+    """A stream that pipelines messages of signed envelopes, with automatic retries.
+
+    Create one with `client.stream()`, and use it in `async with`.
+    """
+
+    def __init__(
+        self,
+        pool: NodePool,
+        surroundings: Environment,
+        attempt_timeout_s: float,
+        lookup: Lookup | None = None,
+    ) -> None:
+        """Creates the stream without connecting. See `Submitter` for the arguments.
+
+        Without `lookup`, rejections are not confirmed with a second node.
+        """
+        super().__init__(pool, surroundings, attempt_timeout_s)
+        self._lookup = lookup
+        self._judged: dict[asyncio.Task[None], Waiting[MessageOutcome]] = {}
+        self._slots = asyncio.Semaphore(limits.STREAM_WINDOW)
+        self._unanswered: list[Waiting[MessageOutcome]] = []  # oldest first
+        self._changed = asyncio.Event()
+        self._backoff = Backoff(surroundings.jitter)
+        self._runner: asyncio.Task[None] | None = None
+
+    async def __aenter__(self) -> Self:
+        self._runner = asyncio.get_running_loop().create_task(self._run())
+        return self
+
+    async def __aexit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        traceback: TracebackType | None,
+    ) -> None:
+        """Waits for all responses, unless the `async with` body raised, and closes the stream."""
+        if kind is None:
+            await self.drain()
+        for sent in self._open():
+            sent.future.cancel()
+        for task in self._judged:
+            task.cancel()
+        self._alarm.cancel()
+        if self._runner is not None:
+            self._runner.cancel()
+            await asyncio.gather(self._runner, return_exceptions=True)
+
+    async def send(self, message: bytes) -> "asyncio.Future[MessageOutcome]":
+        """Sends a message once the limit on in-flight messages allows, and returns a future for its
+        outcome.
+
+        Args:
+            message: Concatenated signed envelopes, at most 1 MiB. See `envelopes.pack`.
+
+        Returns:
+            A future for the message's outcome. Like `submit`, it can raise `OutcomeUnknown` (whose
+            `envelope` is the whole message), `ConnectionFailed`, `AccessDenied` or `ProtocolError`.
+
+        Raises:
+            InvalidArgument: The message is empty, too large, or does not start with an envelope, or
+                the stream is not open.
+        """
+        if len(message) > limits.MAX_MESSAGE_BYTES:
+            raise InvalidArgument(f"Message too large: {len(message)} bytes. The limit is 1 MiB.")
+        first = Stored.from_bytes(message[: envelope_bytes(message, 0)])
+        await self._slots.acquire()
+        if self._runner is None or self._runner.done():
+            self._slots.release()
+            raise InvalidArgument("The stream is not open.", advice="Use it in `async with`.")
+        future: asyncio.Future[MessageOutcome] = asyncio.get_running_loop().create_future()
+        future.add_done_callback(lambda _: self._slots.release())
+        stored = replace(first, envelope=message)
+        sent = Waiting(stored, future, self.give_up_at(first), is_lone=self._pool.is_lone)
+        self._unanswered.append(sent)
+        self._alarm.watch(sent.give_up_at)
+        self._changed.set()
+        return future
+
+    async def drain(self) -> None:
+        """Waits until every message sent so far has an outcome."""
+        await asyncio.gather(
+            *(asyncio.shield(sent.future) for sent in self._open()), return_exceptions=True
+        )
+
+    def _open(self) -> list[Waiting[MessageOutcome]]:
+        return [*self._unanswered, *self._judged.values()]
+
+    async def _run(self) -> None:
+        """Delivers pending messages until the task is cancelled."""
+        while True:
+            await self._until_unanswered()
+            await self._deliver(self._unanswered, self._backoff)
+
+    async def _until_unanswered(self) -> None:
+        while not self._unanswered:
+            self._changed.clear()
+            await self._changed.wait()
+
+    async def _attempt(self, node: Node, batch: list[Waiting[MessageOutcome]]) -> Step:
+        """Streams pending messages to one node until a failure requires a retry."""
+        call: _Call = node.submit_stream()
+        writer = asyncio.get_running_loop().create_task(self._write(call))
+        try:
+            while True:
+                await self._until_unanswered()
+                async with asyncio.timeout(self._attempt_timeout_s):
+                    response = await call.read()
+                if not isinstance(response, wire.SubmitResponse):
+                    return _broken(batch, f"{node.address} ended the stream")
+                step = self._take_answer(response, node.address)
+                if step is not None:
+                    return step
+        except TimeoutError:
+            self._pool.silent(node)
+            return _broken(batch, f"{node.address} did not respond in time")
+        except (asyncio.InvalidStateError, grpc.aio.UsageError) as error:
+            return _broken(batch, f"{node.address}: {error}")
+        finally:
+            writer.cancel()
+            call.cancel()
+            await asyncio.gather(writer, return_exceptions=True)
+
+    async def _write(self, call: _Call) -> None:
+        while True:
+            sent = next((each for each in self._unanswered if not each.under_way), None)
+            if sent is None:
+                self._changed.clear()
+                await self._changed.wait()
+            else:
+                sent.under_way = True
+                await call.write(sent.stored.envelope)
+
+    def _take_answer(self, response: wire.SubmitResponse, source: str) -> Step | None:
+        """Applies a response to the oldest pending message. Returns a retry decision (`Step`) if
+        the message must be resent.
+        """
+        sent = self._unanswered[0]
+        codes = codes_of(response)
+        if not codes:
+            return _broken(self._unanswered, "a node's response is malformed")
+        again = codes & ELSEWHERE
+        if not again and not (sent.doubt and codes & STATE_DEPENDENT_CODES):
+            del self._unanswered[0]
+            self._backoff.reset()  # this node works
+            outcome = MessageOutcome(sent.stored.envelope, response.outcomes, response.results)
+            if outcome.ok or sent.is_lone or self._lookup is None:
+                sent.succeed(outcome)
+            else:
+                confirmation = self._confirm(sent, outcome, source, self._lookup)
+                task = asyncio.get_running_loop().create_task(confirmation)
+                self._judged[task] = sent
+                task.add_done_callback(self._judged.pop)
+            return None
+        # The node responded, so this attempt leaves no doubt unless the code is UNAVAILABLE.
+        sent.under_way = Code.UNAVAILABLE in again
+        names = ", ".join(Code(code).name for code in sorted(again))
+        why = names or ("a rejection that does not rule out an earlier attempt")
+        _broken(self._unanswered, FULL if response.storage_full else why)
+        return Step(
+            node_failed=Code.UNAVAILABLE in again,
+            not_leader=Code.NOT_LEADER in again,
+            leader=response.leader,
+            retry_after_s=response.retry_after_ms / 1000,
+        )
+
+    async def _confirm(
+        self,
+        sent: Waiting[MessageOutcome],
+        outcome: MessageOutcome,
+        source: str,
+        lookup: Lookup,
+    ) -> None:
+        """Confirms a message's rejections with a second node before reporting the message's
+        outcome.
+        """
+        try:
+            for envelope, verdict in zip(split(outcome.message), outcome, strict=False):
+                if is_done(verdict) or (isinstance(verdict, Refused) and is_broken(envelope)):
+                    continue
+                second = await lookup(Stored.from_bytes(envelope), verdict, source)
+                if gist(second) != gist(verdict):
+                    return
+            sent.succeed(outcome)
+        finally:
+            sent.doubt = True
+            sent.give_up(f"{source} rejected part of it, and no other node confirmed that")
+
+
+def codes_of(response: wire.SubmitResponse) -> set[int]:
+    """Returns the distinct status codes of the envelopes in a response. The result is empty if the
+    response is malformed.
+    """
+    if len(response.outcomes) % OUTCOME.size:
+        return set()
+    if response.results:
+        count = sum(row[2] for row in OUTCOME.iter_unpack(response.outcomes))
+        if len(response.results) != count * RESULT_BYTES:
+            return set()
+    return {row[0] for row in OUTCOME.iter_unpack(response.outcomes)}
+
+
+def _broken(batch: list[Waiting[MessageOutcome]], cause: str) -> Step:
+    return note_rpc_failure(batch, ConnectionFailed(cause))

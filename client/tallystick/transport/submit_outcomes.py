@@ -1,0 +1,391 @@
+"""Interprets nodes' responses to submitted envelopes.
+
+    response                            meaning                            action
+    0, 64 without rejected records      committed and executed             return the receipt
+    0, 64 with some; 65 to 67           committed, at least partly failed  confirm with another node
+    11 OVERLOADED, 12 NOT_LEADER        this attempt committed nothing     retry later or elsewhere
+    11 because the disk is full         likewise, perhaps for hours        fail after a few retries
+    14 UNAVAILABLE, RPC failed          this attempt may have committed    retry; now in doubt
+    no connection                       this attempt sent nothing          retry elsewhere
+    1 to 7, 13                          the bytes are invalid              fail if verified locally
+    8, 9, without doubt; else 1 to 7    nothing was committed              try one other node, fail
+    10, without doubt                   not committed, and never will be   confirm with another node
+    8 to 10, with doubt                 applies only to this attempt       query two nodes
+
+An envelope is in *doubt* after an attempt without a response. Only the ledger can resolve that, by
+returning the original results or through a lookup on other nodes.
+
+One node's claim that an envelope was not paid is not trusted, because it could commit the envelope
+after the payer pays again. An unconfirmed rejection is therefore also an `OutcomeUnknown`
+(`tallystick.transport.unconfirmed_refusals`), unless the ledger has only one node.
+"""
+
+import asyncio
+from collections.abc import Hashable, Iterable
+from dataclasses import dataclass, field
+from datetime import UTC, datetime
+from typing import Final, Generic, Protocol, TypeGuard, TypeVar
+
+import grpc
+import grpc.aio
+
+from tallystick.building.envelopes import Sendable, is_broken
+from tallystick.environment import MACHINE
+from tallystick.errors import (
+    AccessDenied,
+    ConnectionFailed,
+    OutcomeUnknown,
+    Overloaded,
+    ProtocolError,
+    Refused,
+    StorageFull,
+    TallystickError,
+    TooLate,
+)
+from tallystick.errors.refusals import refused
+from tallystick.limits import MAX_FULL_ANSWERS
+from tallystick.results import OUTCOME, Receipt, outcome_of, split_results
+from tallystick.transport.grpc_channels import proxy_advice
+from tallystick.transport.unconfirmed_refusals import unsettled
+from tallystick_ledger.codes import FIRST_RESULT_CODE, Code
+from tallystick_ledger.time_zones import SECOND_NS
+from tallystick_proto.transport import wire
+
+Outcome = TypeVar("Outcome")
+Verdict = Receipt | TallystickError
+"""An envelope's outcome according to one node: a receipt or an error."""
+
+
+class Lookup(Protocol):
+    """A function that confirms an envelope's outcome with other nodes."""
+
+    async def __call__(
+        self, stored: Sendable, verdict: Verdict | None = None, source: str = "", /
+    ) -> Verdict | None:
+        """Returns the confirmed outcome, or None if it is still undecided.
+
+        Args:
+            stored: The envelope.
+            verdict: The outcome that one node reported, if any.
+            source: That node's address.
+        """
+
+
+# The envelope itself is fine: retry later or on another node.
+ELSEWHERE: Final = frozenset({Code.OVERLOADED, Code.NOT_LEADER, Code.UNAVAILABLE})
+FULL: Final = "the disks of the nodes are full"
+# Rejections that depend on the state or the clock at the time of the attempt.
+STATE_DEPENDENT_CODES: Final = frozenset({Code.ID_IN_FUTURE, Code.UNKNOWN_SIGNER, Code.TOO_LATE})
+
+# A node that is merely busy requests a delay well below this.
+_LONG_WAIT_S: Final = 5.0
+_NO_ROOM: Final = (
+    "The nodes had no capacity for it in time: they are overloaded, or its principal has reached "
+    "the ledger's limit on recent envelopes."
+)
+_UNKNOWN_ADVICE: Final = "Use a key that is registered and active, and check this machine's clock."
+# gRPC's text for an oversized message, on either side. Another node would fail the same way.
+_TOO_LARGE: Final = "message larger than max"
+_SIZE_ADVICE: Final = (
+    "Request less at a time, or update the SDK: nodes may send more than it accepts."
+)
+_NOT_UNDERSTOOD: Final = frozenset(
+    {
+        grpc.StatusCode.INVALID_ARGUMENT,
+        grpc.StatusCode.UNIMPLEMENTED,
+        grpc.StatusCode.OUT_OF_RANGE,
+        grpc.StatusCode.NOT_FOUND,
+    }
+)
+
+
+@dataclass(slots=True, eq=False)
+class Waiting(Generic[Outcome]):
+    """The retry state of a submitted envelope that has no outcome yet.
+
+    Attributes:
+        stored: The envelope. For a message, the first envelope's header with the bytes of all.
+        future: Receives the outcome or the error.
+        give_up_at: The deadline, in event loop time.
+        doubt: Whether an earlier attempt may have committed it.
+        under_way: Whether an attempt is in flight.
+        refusal: The rejection code of the last response.
+        cause: A description of the last problem.
+        advice: A suggested fix, if known.
+        full_answers: The number of consecutive disk-full responses.
+        suspected: An unconfirmed rejection code, pending an attempt on another node.
+        is_lone: Whether there is only one node, which is then trusted.
+    """
+
+    stored: Sendable
+    future: asyncio.Future[Outcome]
+    give_up_at: float
+    doubt: bool = False
+    under_way: bool = False
+    refusal: Code = Code.OK
+    cause: str = ""
+    advice: str = ""
+    full_answers: int = 0
+    suspected: Code = Code.OK
+    is_lone: bool = False
+
+    def succeed(self, receipt: Outcome) -> None:
+        if not self.future.done():
+            self.future.set_result(receipt)
+
+    def fail(self, error: TallystickError) -> None:
+        if not self.future.done():
+            self.future.set_exception(error)
+
+    def refuse(self, error: TallystickError) -> None:
+        """Fails the envelope with a rejection that no second node has confirmed. The error is also
+        an `OutcomeUnknown`.
+        """
+        self.fail(error if self.is_lone else unsettled(error, self.stored))
+
+    def explained(self, error: TallystickError) -> TallystickError:
+        """If overload caused an envelope to expire, adds that cause to its `TooLate` error."""
+        if isinstance(error, TooLate) and self.refusal is Code.OVERLOADED:
+            error.message = error.details = f"{error.details} {_NO_ROOM}"
+        return error
+
+    def suspect(self, error: Refused, step: "Step") -> None:
+        """Records a node's rejection so that another node is tried, or fails the envelope if the
+        same rejection was already seen.
+        """
+        if self.is_lone or self.suspected == error.refusal:
+            self.refuse(error)
+        else:
+            self.suspected = self.refusal = error.refusal
+            step.node_failed = True
+
+    def give_up(self, reason: str) -> None:
+        """Stops retrying, and fails the envelope's future with the error that best describes what
+        is known about its outcome.
+        """
+        stored = self.stored
+        cause = f"{reason}; {self.cause}" if self.cause else reason
+        if self.doubt or self.under_way:
+            self.fail(
+                OutcomeUnknown(
+                    stored.envelope,
+                    stored.envelope_id,
+                    stored.principal,
+                    stored.valid_until_ns,
+                    cause,
+                )
+            )
+        elif self.full_answers:
+            self.refuse(_storage_full(stored.envelope_id))
+        elif self.refusal:
+            self.refuse(refused(self.refusal, stored.envelope_id))
+        else:
+            self.fail(connection_error(cause, self.advice))
+
+
+@dataclass(slots=True)
+class Step:
+    """The result of one attempt to submit a batch, which determines how to retry.
+
+    `node_failed` means to switch to another node. `retry_after_s` is the delay that the node
+    requested, and `answered_at_ns` is Unix time. `in_doubt` holds envelopes to look up on other
+    nodes, each with this node's result or None.
+    """
+
+    node_failed: bool = False
+    not_leader: bool = False
+    leader: wire.LeaderHint | None = None
+    retry_after_s: float = 0.0
+    in_doubt: list[tuple[Waiting[Receipt], Verdict | None]] = field(default_factory=list)
+    answered_at_ns: int = 0
+
+
+def interpret(
+    batch: list[Waiting[Receipt]], response: wire.SubmitResponse, now_ns: int | None = None
+) -> Step:
+    """Applies a Submit response to the envelopes of its batch, and returns whether and how to
+    retry.
+
+    Resolves envelopes with a final outcome. `now_ns` is the Unix time of arrival, by default now.
+    """
+    step = Step(
+        retry_after_s=response.retry_after_ms / 1000,
+        leader=response.leader,
+        answered_at_ns=MACHINE.now_ns() if now_ns is None else now_ns,
+    )
+    outcomes = response.outcomes
+    if len(outcomes) % OUTCOME.size or not outcomes:
+        return note_rpc_failure(batch, ConnectionFailed("A node's response is malformed."))
+    if _succeed_fast_path(batch, response):
+        return step
+    rows = list(split_results(outcomes, response.results))
+    if len(rows) == 1 and rows[0][0] in ELSEWHERE:
+        rows *= len(batch)  # one code for the whole message
+    if len(rows) != len(batch) and rows[-1][0] != Code.MALFORMED:
+        # A node stops reading after MALFORMED, so the rest was not committed.
+        return note_rpc_failure(batch, ConnectionFailed("A node's response is incomplete."))
+    for waiting, (code, record_count, placed, result_bytes) in zip(batch, rows, strict=False):
+        if code and code < FIRST_RESULT_CODE:
+            _not_ordered(waiting, code, step, storage_full=response.storage_full)
+            continue
+        if record_count != waiting.stored.record_count or result_bytes is None:
+            _broken_answer(waiting, step)
+            continue
+        try:
+            outcome = outcome_of(
+                waiting.stored.envelope_id, code, record_count, placed, result_bytes
+            )
+        except ValueError:
+            waiting.fail(ProtocolError(f"A node returned an unknown result code: {code}."))
+            continue
+        if is_done(outcome):
+            waiting.succeed(outcome)
+        else:
+            step.in_doubt.append((waiting, outcome))
+    return step
+
+
+def _succeed_fast_path(batch: list[Waiting[Receipt]], response: wire.SubmitResponse) -> bool:
+    """Sets the receipts of a batch's envelopes, stopping at the first that did not fully succeed.
+    Returns whether all succeeded.
+    """
+    outcomes = response.outcomes
+    if response.results or len(outcomes) != OUTCOME.size * len(batch):
+        return False
+    for waiting, row in zip(batch, OUTCOME.iter_unpack(outcomes), strict=True):
+        code, _, record_count, sequence, timestamp_ns = row
+        stored, future = waiting.stored, waiting.future
+        if code or record_count != stored.record_count:
+            return False
+        if not future.done():
+            future.set_result(Receipt(stored.envelope_id, sequence, timestamp_ns, record_count))
+    return True
+
+
+settle = interpret  # legacy alias
+
+
+def is_done(outcome: Verdict) -> TypeGuard[Receipt]:
+    """Whether an outcome is a receipt with no rejected records."""
+    return isinstance(outcome, Receipt) and (not outcome.result_bytes or not any(outcome.refusals))
+
+
+def gist(verdict: Verdict | None) -> Hashable:
+    """Returns the fields of an envelope's outcome that two nodes must agree on."""
+    if isinstance(verdict, Receipt):
+        return verdict.sequence, verdict.timestamp_ns, verdict.result_bytes
+    if isinstance(verdict, OutcomeUnknown):
+        return None
+    return verdict.refusal if isinstance(verdict, Refused) else None
+
+
+def note_rpc_failure(batch: Iterable[Waiting[Outcome]], error: TallystickError) -> Step:
+    """Records a failed call on each envelope of a batch, and marks the node as failed."""
+    for waiting in batch:
+        if isinstance(error, AccessDenied | ProtocolError) and not waiting.doubt:
+            waiting.refuse(error)
+        else:
+            waiting.doubt, waiting.under_way = waiting.doubt or waiting.under_way, False
+            waiting.cause, waiting.advice = error.details, error.advice
+    return Step(node_failed=True)
+
+
+def rpc_error(error: grpc.aio.AioRpcError, address: str) -> TallystickError:
+    message = f"{address}: {error.code().name} {error.details() or ''}".strip(" .") + "."
+    if error.code() is grpc.StatusCode.UNAUTHENTICATED:
+        return AccessDenied(message, advice=_UNKNOWN_ADVICE)
+    if error.code() is grpc.StatusCode.PERMISSION_DENIED:
+        return AccessDenied(message)
+    if error.code() in _NOT_UNDERSTOOD:
+        return ProtocolError(message)
+    if error.code() is grpc.StatusCode.RESOURCE_EXHAUSTED and _TOO_LARGE in message:
+        return ProtocolError(message, advice=_SIZE_ADVICE)
+    return ConnectionFailed(message, advice=proxy_advice(address))
+
+
+def connection_error(cause: str, advice: str = "") -> ConnectionFailed:
+    """Returns the error for a request that reached no node."""
+    return ConnectionFailed(f"No node could be reached: {cause.rstrip('.')}.", advice=advice)
+
+
+def _not_ordered(waiting: Waiting[Receipt], number: int, step: Step, *, storage_full: bool) -> None:
+    """Handles an envelope that a node rejected without adding it to the log."""
+    try:
+        code = Code(number)
+    except ValueError:
+        waiting.fail(ProtocolError(f"A node returned an unknown rejection code: {number}."))
+        return
+    waiting.full_answers = waiting.full_answers + 1 if storage_full else 0
+    if storage_full and waiting.doubt:
+        waiting.refusal = code
+        waiting.cause = FULL
+        step.in_doubt.append((waiting, None))
+    elif waiting.full_answers >= MAX_FULL_ANSWERS:
+        waiting.refuse(_storage_full(waiting.stored.envelope_id))
+    elif code in ELSEWHERE:
+        waiting.refusal = code
+        waiting.cause = code.meaning
+        if code == Code.UNAVAILABLE:
+            waiting.doubt = True
+            step.node_failed = True
+        elif code == Code.NOT_LEADER:
+            step.not_leader = True
+        elif code == Code.OVERLOADED and not (waiting.doubt or storage_full):
+            _fail_if_retry_too_late(waiting, step)
+    else:
+        _handle_final_rejection(waiting, code, step)
+
+
+def _handle_final_rejection(waiting: Waiting[Receipt], code: Code, step: Step) -> None:
+    """Handles a rejection that a retry would not fix, confirming it with a second node if
+    necessary.
+    """
+    error = refused(code, waiting.stored.envelope_id)
+    if waiting.doubt and code in STATE_DEPENDENT_CODES:
+        waiting.refusal = code
+        waiting.cause = code.meaning
+        step.in_doubt.append((waiting, None))
+    elif code == Code.TOO_LATE:
+        step.in_doubt.append((waiting, error))
+    elif code not in STATE_DEPENDENT_CODES and is_broken(waiting.stored.envelope):
+        waiting.fail(error)
+    else:
+        waiting.suspect(error, step)
+
+
+def _fail_if_retry_too_late(waiting: Waiting[Receipt], step: Step) -> None:
+    """Stops retrying early if the delay that a node asks for would end after the deadline."""
+    wait_s = step.retry_after_s
+    loop_s = asyncio.get_running_loop().time()
+    if wait_s < _LONG_WAIT_S or loop_s + wait_s < waiting.give_up_at:
+        return
+    moment = datetime.fromtimestamp(step.answered_at_ns // SECOND_NS + wait_s, UTC)
+    error = Overloaded(
+        Code.OVERLOADED,
+        waiting.stored.envelope_id,
+        message=(
+            "The signer's principal has used up its daily log quota, which resets at "
+            f"{moment:%Y-%m-%d %H:%M} UTC."
+        ),
+        advice="Send a new envelope after that, or ask the node operators for a higher quota.",
+    )
+    error.retry_after_s = wait_s
+    waiting.suspect(error, step)
+    step.retry_after_s = 0.0
+
+
+def _storage_full(envelope_id: bytes) -> StorageFull:
+    error = StorageFull(
+        Code.OVERLOADED,
+        envelope_id,
+        message="The disks of the ledger's nodes are full.",
+        advice="Notify the node operators. Nothing was committed, so you can retry later.",
+    )
+    error.code = "STORAGE_FULL"
+    return error
+
+
+def _broken_answer(waiting: Waiting[Receipt], step: Step) -> None:
+    waiting.doubt = True
+    waiting.cause = "a node's response does not match the request"
+    step.node_failed = True

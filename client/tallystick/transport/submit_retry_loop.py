@@ -1,0 +1,117 @@
+"""The retry loop shared by the submitter and submit streams.
+
+`submitter` sends envelopes and `bulk_submit_stream` sends whole messages. Both resend the *same
+bytes* until there is an outcome, and `submit_outcomes.py` interprets each response.
+
+At its deadline, an envelope that cannot have been committed fails with a rejection or a connection
+error. Any other raises `OutcomeUnknown`. The default deadline is `valid_until` plus a margin,
+because nothing can be committed after that.
+"""
+
+import asyncio
+import math
+from abc import ABC, abstractmethod
+from collections.abc import Iterable
+from typing import Final, Generic
+
+import grpc.aio
+
+from tallystick import limits
+from tallystick.building.envelopes import Sendable
+from tallystick.environment import Environment
+from tallystick.errors import ConfigurationError
+from tallystick.transport.deadline_timer import DeadlineTimer as Alarm
+from tallystick.transport.nodes import Node, NodePool, NotConnected
+from tallystick.transport.retry import Backoff
+from tallystick.transport.submit_outcomes import Outcome, Step, Waiting, note_rpc_failure, rpc_error
+
+_NS_PER_S: Final = 1_000_000_000
+
+
+class Delivery(ABC, Generic[Outcome]):
+    """Sends envelopes to the leader, retrying until each has an outcome or times out."""
+
+    def __init__(self, pool: NodePool, surroundings: Environment, attempt_timeout_s: float) -> None:
+        """Sets up delivery without starting a task. Another node is tried after `attempt_timeout_s`
+        without a response.
+        """
+        self._pool = pool
+        self._environment = surroundings
+        self._attempt_timeout_s = attempt_timeout_s
+        self._alarm = Alarm(self._end_late)
+
+    def give_up_at(self, stored: Sendable, deadline_s: float | None = None) -> float:
+        """Returns an envelope's deadline, in event loop time."""
+        if deadline_s is None:
+            left_ns = stored.valid_until_ns - self._environment.now_ns()
+            deadline_s = max(0.0, left_ns / _NS_PER_S) + limits.DECISION_MARGIN_S
+        return asyncio.get_running_loop().time() + deadline_s
+
+    @abstractmethod
+    def _open(self) -> Iterable[Waiting[Outcome]]:
+        """Returns all envelopes that are still waiting for an outcome."""
+
+    @abstractmethod
+    async def _attempt(self, node: Node, batch: list[Waiting[Outcome]]) -> Step:
+        """Makes one attempt to send a batch to one node, and returns whether and how to retry."""
+
+    def _end_late(self, now_s: float) -> float:
+        earliest_s = math.inf
+        for waiting in self._open():
+            if waiting.give_up_at <= now_s:
+                waiting.give_up("the deadline passed")
+            elif not waiting.future.done():
+                earliest_s = min(earliest_s, waiting.give_up_at)
+        return earliest_s
+
+    async def _deliver(self, batch: list[Waiting[Outcome]], backoff: Backoff) -> None:
+        """Retries a batch until every envelope in it has a result, even if errors occur."""
+        try:
+            await self._attempts(batch, backoff)
+        except asyncio.CancelledError:
+            for waiting in batch:
+                waiting.give_up("the client was closed")
+            raise
+        except ConfigurationError as error:  # gRPC cannot run in this process
+            for waiting in batch:
+                waiting.fail(error)
+        except BaseException as error:
+            # Nothing awaits this task, so after a bug the callers would hang forever.
+            for waiting in batch:
+                waiting.give_up(f"{type(error).__name__} in the SDK: {error}")
+            raise
+
+    async def _attempts(self, batch: list[Waiting[Outcome]], backoff: Backoff) -> None:
+        hints_in_a_row = 0
+        while _drop_answered(batch):
+            node = self._pool.target
+            step = await self._try(node, batch)
+            if not _drop_answered(batch):
+                return
+            redirected = False
+            if step.not_leader:
+                redirected = self._pool.not_leader(node, step.leader)
+            elif step.node_failed:
+                self._pool.failed(node)
+            hints_in_a_row = hints_in_a_row + 1 if redirected else 0
+            if not redirected or hints_in_a_row > limits.MAX_HINTS_IN_A_ROW:
+                await asyncio.sleep(backoff.next_delay_s(step.retry_after_s))
+
+    async def _try(self, node: Node, batch: list[Waiting[Outcome]]) -> Step:
+        """Makes one attempt, converting connection errors to a `Step`."""
+        try:
+            await node.connect(min(limits.CONNECT_TIMEOUT_S, self._attempt_timeout_s))
+            # A caller may have timed out or cancelled meanwhile, believing that nothing was sent.
+            return await self._attempt(node, batch) if _drop_answered(batch) else Step()
+        except NotConnected as error:
+            for waiting in batch:
+                waiting.cause, waiting.advice = str(error), error.advice
+            return Step(node_failed=True)
+        except grpc.aio.AioRpcError as error:
+            return note_rpc_failure(batch, rpc_error(error, node.address))
+
+
+def _drop_answered(batch: list[Waiting[Outcome]]) -> bool:
+    """Removes finished envelopes from the batch, and returns whether any remain."""
+    batch[:] = [waiting for waiting in batch if not waiting.future.done()]
+    return bool(batch)

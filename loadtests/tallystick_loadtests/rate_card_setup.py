@@ -1,0 +1,67 @@
+"""Adds rate cards to a load test's setup plan.
+
+Each payee publishes a card that prices one model by input and output tokens. The names are
+registered first, then each card is drafted and published in one envelope. Metering must wait for
+the notice period, until `Offers.priced_from_ns`.
+"""
+
+import time
+from dataclasses import replace
+from typing import Final
+
+from tallystick_cluster.funded_principals import Offers, Party, Plan
+from tallystick_ledger.ids import CardId, NameId, TimestampNs
+from tallystick_ledger.limits import MIN_NOTICE_NS, PRICE_UNITS
+from tallystick_ledger.proofs.merkle import root_of_hashes
+from tallystick_ledger.records import Card, CardPublish, Name, NameKind, Price
+
+# Minor units per token.
+INPUT_PRICE: Final = 3
+OUTPUT_PRICE: Final = 15
+# Added to the notice period to allow for setup time and clock skew.
+_MARGIN_NS: Final = 10_000_000_000
+_NAMES: Final = (
+    (NameKind.MODEL, "model"),
+    (NameKind.METER, "tokens in"),
+    (NameKind.METER, "tokens out"),
+)
+
+
+def with_cards(plan: Plan, payees: int) -> Plan:
+    """Extends a plan so that each of the last `payees` parties publishes a rate card.
+
+    The returned plan has the additional envelopes, and its population has `offers`.
+    """
+    population = plan.population
+    sellers = population.parties[-payees:]
+    starts_ns = TimestampNs(time.time_ns() + MIN_NOTICE_NS + _MARGIN_NS)
+    naming = sellers[0].draft(population.ledger_id)
+    model, first, second = (naming.add_creating(Name(kind, text)) for kind, text in _NAMES)
+    made = [
+        _published(plan, seller, (NameId(model), NameId(first), NameId(second)), starts_ns)
+        for seller in sellers
+    ]
+    offers = Offers(
+        model,
+        (first, second),
+        b"".join(card for card, _ in made),
+        starts_ns,
+    )
+    groups = (*plan.groups, (naming.seal().envelope,), tuple(envelope for _, envelope in made))
+    return Plan(replace(population, offers=offers), groups, plan.unit)
+
+
+def _published(
+    plan: Plan, seller: Party, names: tuple[NameId, NameId, NameId], starts_ns: TimestampNs
+) -> tuple[CardId, bytes]:
+    draft = seller.draft(plan.population.ledger_id)
+    card = CardId(draft.next_id())
+    model, first, second = names
+    lines = [
+        Price(card, model, first, INPUT_PRICE * PRICE_UNITS),
+        Price(card, model, second, OUTPUT_PRICE * PRICE_UNITS),
+    ]
+    root = root_of_hashes(line.leaf_hash for line in lines)
+    for record in (Card(plan.unit, starts_ns, len(lines), root), *lines, CardPublish(card)):
+        draft.add(record)
+    return card, draft.seal().envelope

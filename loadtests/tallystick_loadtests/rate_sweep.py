@@ -1,0 +1,108 @@
+"""Measures latency at a range of rates, up to and beyond the maximum throughput.
+
+A closed loop first finds the maximum. The resulting curve of latency against rate, measured from
+each message's scheduled time, is the basis for capacity planning.
+"""
+
+import json
+from dataclasses import asdict, dataclass
+from pathlib import Path
+from typing import Final
+
+from tallystick_cluster.random_transfers import quantiles
+from tallystick_loadtests.machine import Machine, git_commit
+from tallystick_loadtests.plot import plot_sweep
+from tallystick_loadtests.progress import Screen
+from tallystick_loadtests.report import require_valid
+from tallystick_loadtests.resource_usage import growth
+from tallystick_loadtests.session import Session, Settings, Step
+
+# Offered rates, as fractions of the closed-loop throughput.
+SHARES: Final = (0.1, 0.25, 0.4, 0.55, 0.7, 0.8, 0.9, 1.0, 1.1)
+
+
+@dataclass(frozen=True, slots=True)
+class Point:
+    """The throughput, latency and per-process CPU time at one offered rate of transfers.
+
+    `offered_per_s` is None for the closed loop, and `reached` if it was sustained. Latency is per
+    message, from the scheduled send time.
+    """
+
+    offered_per_s: float | None
+    transfers_per_s: float
+    latency_ms: dict[str, float]
+    reached: bool
+    cpu_s: dict[str, float]
+
+
+@dataclass(frozen=True, slots=True)
+class Sweep:
+    """The results of runs at increasing rates. The rates are derived from the maximum throughput,
+    which the closed-loop run `closed` measures.
+
+    `seconds` is per step. `lost` counts acknowledged envelopes not found on disk.
+    """
+
+    profile: str
+    nodes: int
+    seconds: float
+    closed: Point
+    points: tuple[Point, ...]
+    lost: int
+    machine: Machine
+    git_commit: str
+
+
+def sweep(settings: Settings, directory: Path, screen: Screen) -> Sweep:
+    """Measures the maximum throughput, then the latency at fractions of it.
+
+    Raises:
+        BenchError: The sweep failed or is invalid.
+        ClusterError: The cluster could not be created or started.
+    """
+    with Session.open(directory, settings.nodes, settings.profile, screen) as session:
+        machine = session.machine()
+        closed = _point(session.step(settings.seconds), None)
+        screen.say(f"closed loop: {closed.transfers_per_s:,.0f} transfers/s")
+        points = []
+        for share in SHARES:
+            offered_per_s = round(share * closed.transfers_per_s)
+            point = _point(session.step(settings.seconds, offered_per_s), offered_per_s)
+            screen.say(
+                f"offered {offered_per_s:,}: {point.transfers_per_s:,.0f} transfers/s, "
+                f"p50 {point.latency_ms['p50']} ms, p99 {point.latency_ms['p99']} ms"
+            )
+            points.append(point)
+        session.stop()
+        return Sweep(
+            str(settings.profile),
+            settings.nodes,
+            settings.seconds,
+            closed,
+            tuple(points),
+            session.lost(),
+            machine,
+            git_commit(),
+        )
+
+
+def _point(step: Step, offered_per_s: float | None) -> Point:
+    require_valid(step.outcome)
+    return Point(
+        offered_per_s,
+        round(step.outcome.ok_records / step.outcome.elapsed_s, 1),
+        quantiles(step.outcome.latencies_ms),
+        step.arrears is None or step.arrears.reached,
+        growth(step.after.cpu_s, step.before.cpu_s),
+    )
+
+
+def write_sweep(found: Sweep, directory: Path) -> list[Path]:
+    """Writes a sweep as JSON and as a PNG plot, and returns both paths."""
+    directory.mkdir(parents=True, exist_ok=True)
+    data = directory / f"sweep-{found.profile}.json"
+    data.write_text(json.dumps(asdict(found), indent=1) + "\n")
+    picture = data.with_suffix(".png")
+    plot_sweep(json.loads(data.read_text()), picture)
+    return [data, picture]
