@@ -1,4 +1,4 @@
-"""Generates the messages for the `vouchers`, `holds` and `resource_usage` benchmark profiles.
+"""Generates the messages for the `vouchers`, `holds` and `usage` benchmark profiles.
 
 | message | contents |
 |---|---|

@@ -180,7 +180,7 @@ def test_a_damaged_acknowledged_entry_is_refused_until_it_is_repaired(nodes: Nod
     _replace_payload(nodes, 3, index)
     nodes.start()
     assert nodes.exit_code(3) == ExitCode.REFUSED
-    assert f"the payload of log entry {index} is missing or corrupt" in nodes.log(3)
+    assert f"the payload or meta row of log entry {index} is missing or corrupt" in nodes.log(3)
     _goes_on_without(nodes, 3, traffic, witness)
     _repair(nodes, 3, index, witness)
 
@@ -203,7 +203,7 @@ def test_a_damaged_entry_behind_a_checkpoint_stops_the_node_when_it_is_read(node
     with pytest.raises(ConnectionFailed):
         asyncio.run(_look_up(nodes, 3, traffic.party_of(envelope.signer), envelope.envelope_id))
     assert nodes.exit_code(3) == ExitCode.FATAL
-    assert f"the payload of log entry {index} is missing or corrupt" in nodes.log(3)
+    assert f"the payload or meta row of log entry {index} is missing or corrupt" in nodes.log(3)
     _goes_on_without(nodes, 3, traffic, witness)
     _repair(nodes, 3, index, witness)
 

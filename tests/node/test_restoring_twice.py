@@ -121,7 +121,7 @@ async def test_a_decision_is_for_one_time(
     shutil.copy(home / CONFIG_FILE, new)
     with monkeypatch.context() as patch:
         patch.setattr(module, "audit", after_an_order)
-        with pytest.raises(InvalidArgument, match="takes 1 more operator"):
+        with pytest.raises(InvalidArgument, match="needs 1 more operator"):
             restore(Options(), directory, [new])
     later_ns = time.time_ns() + VALID_NS
     monkeypatch.setattr(time, "time_ns", lambda: later_ns)

@@ -1,6 +1,6 @@
 """Records that reserve, extend, capture and release holds.
 
-A hold is either FLAT or priced. A priced hold's RESERVE carries `pricing_terms` in CONT records,
+A hold is either FLAT or priced. A priced hold's RESERVE carries `terms` in CONT records,
 and its CAPTUREs carry `usage`. A FLAT hold may have a `destination`, stored in place of the CONT
 hash.
 

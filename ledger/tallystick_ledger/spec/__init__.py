@@ -20,7 +20,7 @@ Start with `apply`, then `envelopes`, then the function named after a record kin
 | `cards`, `card_pricing` | CARD, PRICE, CARD_PUBLISH; pricing of holds and METER |
 | `meters`, `mandates` | METER; MANDATE, MANDATE_END |
 | `channels` | CHANNEL, TOP_UP, VOUCHER, CHANNEL_CLOSE, timed closing of channels |
-| `grants`, `grant_shares` | LIST, GRANT, CLAW_BACK, RELATION, expiry of grants; grants' shares of holds |
+| `grants`, `grant_shares` | LIST, GRANT, CLAW_BACK, RELATION, grant expiry and shares of holds |
 | `corrections` | REFUND, DISPUTE, DISPUTE_ANSWER |
 | `limits`, `spending` | LIMIT, ZONE; counting spending against limits |
 | `delegation`, `key_chains` | DELEGATE, KILL; a key's ancestors |

@@ -3,7 +3,7 @@
 The hashes are derived from the log and rebuilt by replay. They let proofs be built without scanning
 the log. Level 0 has each leaf's hash, and level L has one hash per complete subtree of 256^L
 leaves. A block adds one row to level 0 and one for each subtree that it completes. Rows are
-immutable. Column family `merkle_tree`:
+immutable. Column family `tree`:
 
 | key | value |
 |---|---|

@@ -32,14 +32,14 @@ def followers_take_any_usual_append(patch: pytest.MonkeyPatch) -> None:
 
 @planted(says="far ahead of all clocks", scene=liars.a_leader_makes_a_year_pass)
 def followers_take_a_usual_append_of_any_time(patch: pytest.MonkeyPatch) -> None:
-    usual = Inbox.usual
+    usual = Inbox.fast_path_frame
 
     def at_any_time(
         inbox: Inbox, leader: int, term: int, data: bytes, _: int, passes: Passes
     ) -> object:
         return usual(inbox, leader, term, data, 2**63, passes)
 
-    patch.setattr(Inbox, "usual", at_any_time)
+    patch.setattr(Inbox, "fast_path_frame", at_any_time)
 
 
 @planted(says="applied another entry", scene=disks.a_back_up_is_put_back)

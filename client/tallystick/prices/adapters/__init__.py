@@ -20,7 +20,8 @@ Each adapter subtracts overlapping counts, so the resulting meters are disjoint.
 `UsageRefused` if a response is inconsistent, is incomplete, or contains another API's counts. A
 missing count is treated as zero only if the response's own total proves it.
 
-`unknown_fields` rejects any field that no adapter read, unless it is known to be free. `tool_call_fees` counts
+`unknown_fields` rejects any field that no adapter read, unless it is known to be free.
+`tool_call_fees` counts
 billable tool calls, and `service_tiers` finds the tier.
 
 Model, tier and region come from the response, not the request, because the price depends on what
