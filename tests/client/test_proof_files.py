@@ -99,7 +99,7 @@ def test_only_a_false_receipt_proves_nothing(run: Run, tmp_path: Path, genesis_f
     other = replace(GENESIS, random_bytes=b"\x07" * 32)
     Path(genesis_file).write_bytes(other.encode())
     file.write_text(text)
-    assert "of another ledger" in run("verify", str(file), "--genesis", genesis_file).err
+    assert "of an unknown ledger" in run("verify", str(file), "--genesis", genesis_file).err
 
 
 def test_the_ledgers_own_reader_stays_strict() -> None:

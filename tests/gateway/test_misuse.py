@@ -216,7 +216,7 @@ async def test_an_error_within_a_stream_is_no_end_of_an_answer(place: Place) -> 
         stream = await client.chat.completions.create(model="m-small", messages=HELLO, stream=True)
         first = await anext(stream)
         assert "tallystick" not in first.model_dump()  # only the gateway reports charges
-        with pytest.raises(openai.APIError, match="out of memory"):
+        with pytest.raises(openai.APIError, match=r"^The model server failed\.$"):
             await anext(stream)
     assert place.charged[0][1] == 1
 

@@ -144,9 +144,9 @@ async def test_a_start_ends_what_the_last_process_left(place: Place) -> None:
 
 async def test_open_holds_without_a_journal_stop_the_start(place: Place) -> None:
     await hold(place)
-    with pytest.raises(ConfigurationError, match="no journal, but 1 hold"):
+    with pytest.raises(ConfigurationError, match="journal is missing, but its account has 1 open"):
         await Gateway(place.settings()).__aenter__()
-    with pytest.raises(ConfigurationError, match="no journal"):  # not only the first time
+    with pytest.raises(ConfigurationError, match="journal is missing"):  # not only the first time
         await Gateway(place.settings()).__aenter__()
     async with Gateway(place.settings(), releases_strangers=True):
         await until(lambda: place.held == 0)

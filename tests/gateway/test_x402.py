@@ -269,7 +269,7 @@ async def test_nobody_pays_with_the_hold_of_somebody_else(
     monkeypatch.setattr(scheme, "create_payment_payload", lambda offer: sign(offer) | principal)
     monkeypatch.setattr(agent, "scheme", lambda: scheme)
     _, _, answer = await post(gateway, await agent.pay(gateway))
-    assert "another principal" in answer["error"]["message"]
+    assert "principal does not match its signing key" in answer["error"]["message"]
     assert not place.model.asked
     row = market.cluster.ledger.state.holds[theirs]
     assert row.is_open

@@ -30,7 +30,7 @@ CONFLICT_MARKERS: Final = ("<" * 7 + " ", ">" * 7 + " ")
 # relapse; passing it does not make a text clear.
 NONSTANDARD_PHRASES: Final = {
     r"(?<!there )(?-i:is none)[.,:;]": "is invalid",
-    r"\} (?:is|are) no (?!longer|more)": "is not a valid ...",
+    r"\} (?:is|are) no(?= (?!longer|more))": "is not a valid ...",
     r"(?:is|are) th(?:at|ose) of": "matches, belongs to",
     r"(?:for|after|of|in|at most|returns|takes) so many": "the name of the count",
     r"goes by": "uses",

@@ -224,8 +224,7 @@ class Holds(Resource):
         record: Reserve,
         draft: Draft,
     ) -> tuple[HoldId, Reserve]:
-        """Adds a hold's RESERVE record to a draft, and returns the hold's ID and the record as
-        added.
+        """Adds a RESERVE record to a draft, and returns the hold's ID and that record.
 
         `life_s` is counted from when the draft is built.
         """

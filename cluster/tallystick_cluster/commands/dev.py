@@ -103,11 +103,8 @@ def dev(
         raise InvalidArgument(
             "--upstream requires a model to sell.", advice="Pass either --model or --prices."
         )
-    sold = (
-        read_prices(prices, place.UNIT)
-        if prices
-        else {model or demo_gateway.MODEL: demo_gateway.PRICES}
-    )
+    default = {model or demo_gateway.MODEL: demo_gateway.PRICES}
+    sold = read_prices(prices, place.UNIT) if prices else default
     # the first model with an output price
     first = model or max(sold, key=lambda each: "output" in sold[each])
     if first not in sold:

@@ -81,7 +81,11 @@ fn search_pages(pages: &[Page], search: &mut Search) {
 }
 
 fn steps(accounts: Slot, length: usize) -> impl Strategy<Value = Vec<(Slot, u32, u8)>> {
-    let tag = prop_oneof![8 => Just(4_u8), 1 => Just(tag::SWEPT), 1 => Just(4 | tag::REFUSED)];
+    let tag = prop_oneof![
+        8 => Just(4_u8),
+        1 => Just(posting_tag::SWEPT),
+        1 => Just(4 | posting_tag::REFUSED),
+    ];
     let step = prop_oneof![3 => Just(0_u32), 3 => Just(1), 1 => 2..70_000_u32];
     prop::collection::vec((0..accounts, step, tag), 1..length)
 }
@@ -141,7 +145,7 @@ proptest! {
         let range = (FIRST + low * 1_000, FIRST + low * 1_000 + width);
         let mut accept = Accept::all();
         if only_done {
-            accept.always = std::array::from_fn(|tag| tag as u8 & tag::REFUSED == 0);
+            accept.always = std::array::from_fn(|tag| tag as u8 & posting_tag::REFUSED == 0);
         }
         let id = id_of(account);
         let mut wanted: Vec<(u64, u8)> = expected

@@ -88,8 +88,8 @@ def test_the_figures_of_conformance_are_true(document: str) -> None:
     fitting = sum(EXPECTED.values()) - EXPECTED["FOREIGN_COUNTS"]
     fitting -= EXPECTED["read by another API's reader"]
     assert f"has {sum(READ.values())} real responses" in words
-    assert f"parses {read}. It gives the expected price for {fitting:,} pairs" in words
-    assert f"{EXPECTED['exact']:,} match exactly" in words
+    assert f"parses {read}. The test data gives the expected price for {fitting:,} pairs" in words
+    assert f"matches {EXPECTED['exact']:,} of those prices exactly" in words
 
 
 def test_the_named_errors_and_policies_exist(document: str) -> None:
