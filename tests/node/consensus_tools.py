@@ -43,14 +43,14 @@ def block(tip: ChainTip, *, records: int = 1, timestamp_ns: int = 0, filler: int
 
 def after(payload: bytes) -> ChainTip:
     """Returns the chain tip after a block."""
-    _, _, _, timestamp_ns, first, _, records, _ = _HEADER.unpack(payload)
+    _, _, _, timestamp_ns, first, _, records, _ = _HEADER.unpack_from(payload)
     return ChainTip(first + records, timestamp_ns + records)
 
 
 def accept(check: Check) -> BadBlock | None:
     """The honest check: whether each block continues the previous one."""
     for job in check.jobs:
-        _, _, _, timestamp_ns, first, _, _, filler = _HEADER.unpack(job.block)
+        _, _, _, timestamp_ns, first, _, _, filler = _HEADER.unpack_from(job.block)
         if first != job.before.next_sequence or timestamp_ns < job.before.min_next_timestamp_ns:
             return BadBlock(job, 1, "does not continue the log")
         if filler == BAD:
@@ -92,7 +92,7 @@ class Shell:
             election_tick=10,
             heartbeat_tick=2,
             max_inflight_msgs=16,
-            max_size_per_msg=1 << 20,
+            max_size_per_msg=net.append_bytes,
             max_uncommitted_bytes=1 << 20,
             seed=1,
             nonce=raft_id,
@@ -180,7 +180,8 @@ class Shell:
 class Net:
     """The shells and the frames between them, delivered in order."""
 
-    def __init__(self) -> None:
+    def __init__(self, append_bytes: int = 1 << 20) -> None:
+        self.append_bytes = append_bytes
         self.frames: deque[tuple[int, int, bytes]] = deque()
         self.cut_off: set[int] = set()
         self.rejections = 0
@@ -202,8 +203,11 @@ class Net:
                 sender, to, frame = self.frames.popleft()
                 self.rejections += RaftCore.peek(frame).reject
                 if sender not in self.cut_off and to not in self.cut_off:
-                    self.shells[to].shell.receive(sender, frame, self.now_ns, self.taken_until_ns)
+                    self.deliver(sender, to, frame)
                 moved = True
+
+    def deliver(self, sender: int, to: int, frame: bytes) -> None:
+        self.shells[to].shell.receive(sender, frame, self.now_ns, self.taken_until_ns)
 
     def tick(self, count: int = 1) -> None:
         for _ in range(count):

@@ -25,6 +25,7 @@ These rules are enforced here and nowhere else:
    no other node wins, since its log may be the only electable one.
 8. A possibly stale replica takes part in elections only as stale_replica.py allows.
 9. Membership changes are blocks in the log, protected by the five guards in membership.py.
+10. A leader sends entries again only after the follower has rejected an append (sent_entries.py).
 """
 
 from collections.abc import Sequence
@@ -73,6 +74,7 @@ from tallystick_node.consensus.elections import (
 )
 from tallystick_node.consensus.inbox import Append, FutureBlock, Inbox, Passes, parse_append
 from tallystick_node.consensus.pending_writes import Writes
+from tallystick_node.consensus.sent_entries import SentEntries
 from tallystick_node.consensus.stale_replica import LogEnd, StaleReplicaGuard
 from tallystick_node.errors import NotLeaderError
 from tallystick_node.storage.rows import LogEntry
@@ -122,6 +124,7 @@ class Consensus:
         self._inbox = Inbox(self._chain, core)
         self._actions: list[Action] = []
         self._writes = Writes(applied_index)
+        self._sent = SentEntries()
         self._candidature = CampaignGuard(core, self._chain, self._writes)
         self._call: tuple[int, FrameInfo] | None = None
         self._commit_index = applied_index
@@ -259,6 +262,8 @@ class Consensus:
             latest_ns = max(now_ns + self._patience.max_clock_ahead_ns, taken_until_ns)
             self._receive_append(peer, parse_append(parsed, len(frame), now_ns, latest_ns))
         else:
+            if parsed.reject and kind == RaftMessageType.APPEND_RESPONSE:
+                self._sent.rejected(peer, parsed.index)
             self._step(peer, parsed)
 
     def receive_fast_path(self, peer: int, frame: bytes, now_ns: int, passes: Passes) -> bool:
@@ -385,6 +390,7 @@ class Consensus:
 
     def unreachable(self, peer: int) -> None:
         """Reports that messages to `peer` may have been lost."""
+        self._sent.unreachable(peer)
         self._core.report_unreachable(peer)
         self._pump()
 
@@ -515,7 +521,7 @@ class Consensus:
         unsaid = self._unsaid()
         for to, bulk, frame in messages:
             if frame[MESSAGE_TYPE_OFFSET] not in unsaid:
-                self._actions.append(Send(to, bulk, frame))
+                self._actions.append(Send(to, bulk, self._sent.trim(to, frame)))
 
     def _unsaid(self) -> frozenset[int]:
         """Returns the message types that rules 3, 7 and 8 currently suppress."""
