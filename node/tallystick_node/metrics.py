@@ -13,10 +13,11 @@ from itertools import accumulate
 from typing import Final
 
 from prometheus_client import CollectorRegistry, Counter, Gauge, start_http_server
-from prometheus_client.core import CounterMetricFamily, HistogramMetricFamily
+from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily
 from prometheus_client.registry import Collector
 from prometheus_client.utils import floatToGoString
 
+from tallystick_ledger.codes import FIRST_RESULT_CODE, Code
 from tallystick_node.errors import AddressTakenError, StartRefusedError
 
 _NOT_OURS: Final = frozenset({errno.EADDRINUSE, errno.EADDRNOTAVAIL})
@@ -67,6 +68,20 @@ class _SyncedGroups(Collector):
         return [CounterMetricFamily(name, text, self._syncs.count)]
 
 
+class PeerGauge(Collector):
+    """A gauge for each peer. Replace `values` as a whole, because another thread scrapes it."""
+
+    def __init__(self, name: str, text: str) -> None:
+        self._name, self._text = name, text
+        self.values: dict[int, int] = {}
+
+    def collect(self) -> list[GaugeMetricFamily]:
+        family = GaugeMetricFamily(self._name, self._text, labels=["peer"])
+        for peer, value in self.values.items():
+            family.add_metric([str(peer)], value)
+        return [family]
+
+
 class WritePathMetrics:
     """Latency histograms for the phases of the write path.
 
@@ -110,6 +125,21 @@ class WritePathMetrics:
             "Number of voucher signatures that were batch-verified with their block",
             registry=registry,
         )
+        rejected = Counter(
+            "tallystick_rejected_envelopes",
+            "Number of submitted envelopes that got a rejection instead of a result, by code",
+            ["code"],
+            registry=registry,
+        )
+        self._rejected = {
+            code.value: rejected.labels(code.name) for code in Code if 0 < code < FIRST_RESULT_CODE
+        }
+
+    def count_rejections(self, codes: bytes) -> None:
+        """Counts the rejections in a response, given the low byte of each envelope's code."""
+        if codes.count(0) < len(codes):
+            for code in self._rejected.keys() & codes:
+                self._rejected[code].inc(codes.count(code))
 
 
 class ReplicaMetrics:
@@ -118,6 +148,7 @@ class ReplicaMetrics:
     Attributes:
         term, leader: Updated on each change of role or term.
         commit_index, applied_index, last_index: Read at each scrape.
+        peers_connected, voters, learners, lag: Updated periodically (consensus/status.py).
         elections: Number of times this node became the leader.
         refused_frames: Number of rejected frames from peers, by reason.
         alarms: Number of alarms, by kind.
@@ -136,6 +167,14 @@ class ReplicaMetrics:
             "applied_index", "Highest log index applied to the state machine"
         )
         self.last_index = gauge("last_index", "Index of the last entry in this node's log")
+        self.peers_connected = gauge("peers_connected", "Number of other members connected")
+        self.voters = gauge("voters", "Number of voting members")
+        self.learners = gauge("learners", "Number of non-voting members")
+        self.lag = PeerGauge(
+            "tallystick_follower_lag_entries",
+            "Number of the leader's log entries that a follower has not acknowledged",
+        )
+        registry.register(self.lag)
         self.elections = Counter(
             "tallystick_elections_won", "Times this node became leader", registry=registry
         )

@@ -122,11 +122,12 @@ class Rig:
         self.now_s = 0.0
         self.budget = LogBudget(world.kernel, DAILY_BYTES, lambda: self.now_s)
         self.verifier = CountingVerifier(world.kernel)
+        self.registry = CollectorRegistry()
         self.pipeline = Pipeline(
             proposer=self.log,
             verifier=self.verifier,
             originals=self.originals,
-            metrics=WritePathMetrics(CollectorRegistry()),
+            metrics=WritePathMetrics(self.registry),
             clock_ns=lambda: self.now_ns,
             leader_hint=lambda: HINT,
             gives_way=lambda id_time_ns: id_time_ns < self.others_take_until_ns,
@@ -507,6 +508,22 @@ async def test_sizes_are_checked_before_any_work(rig: Rig) -> None:
     large = await rig.submit(bytes(MAX_BLOCK_BODY_BYTES + 1))
     assert set(codes(large)) == {Code.TOO_LARGE}
     assert codes(await rig.submit(os.urandom(500))) == [Code.MALFORMED]
+
+
+async def test_rejected_envelopes_are_counted_by_code(rig: Rig) -> None:
+    await rig.submit(b"")  # rejected at once
+    await rig.submit(bytes(500))  # rejected by admission
+    task = rig.submit(rig.envelope())
+    await rig.proposed(1)
+    rig.commit(1)
+    assert codes(await task) == [Code.OK]
+    rig.pipeline.leadership_changed(leading=False)
+    await rig.submit(rig.envelope() + rig.envelope() + rig.envelope())
+    counts = [
+        rig.registry.get_sample_value("tallystick_rejected_envelopes_total", {"code": code})
+        for code in ("MALFORMED", "NOT_LEADER", "OVERLOADED", "OK")
+    ]
+    assert counts == [2, 3, 0, None]
 
 
 async def test_a_connection_above_its_quota_is_told_when_to_come_back(rig: Rig) -> None:

@@ -3,15 +3,24 @@
 import time
 from collections.abc import Callable
 from pathlib import Path
+from typing import Final
 
 import structlog
 
-from tallystick_node.consensus.actions import Alarm, BadBlock, Refused
+from tallystick_node.consensus.actions import Alarm, AlarmKind, BadBlock, Refused
 from tallystick_node.consensus.evidence import write_evidence
 from tallystick_node.limits import ALARM_LOG_INTERVAL_S, LASTING_ALARM_S
 from tallystick_node.metrics import ReplicaMetrics
 
 _log = structlog.get_logger(__name__)
+
+# The values of `RaftFrameError.reason`.
+_FRAME_REASONS: Final = (
+    *("oversized", "torn", "trailing", "magic", "type", "reserved", "range", "address", "term"),
+    *("entries", "context", "log_term", "reject_hint", "entry_type", "entry_term", "misdirected"),
+    *("forged", "term_jump", "two_leaders", "committed_conflict", "commit", "ack", "unasked_vote"),
+    *("read_context", "raft"),
+)
 
 
 class Alarms:
@@ -35,6 +44,11 @@ class Alarms:
         self._off_loop = off_loop
         self._refused_s: dict[tuple[str, int], float] = {}
         self._logged_s: dict[tuple[str, int], float] = {}
+        # Start at zero, or Prometheus would see no increase at the first event.
+        for kind in AlarmKind:
+            metrics.alarms.labels(kind.value)
+        for reason in _FRAME_REASONS:
+            metrics.refused_frames.labels(reason)
 
     def alarm(self, alarm: Alarm) -> None:
         """Counts and logs an alarm, and saves its evidence, if any."""

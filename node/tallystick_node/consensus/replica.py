@@ -54,7 +54,7 @@ from tallystick_node.consensus.persist import Persister
 from tallystick_node.consensus.read_index import ReadBatcher
 from tallystick_node.consensus.shell import Consensus
 from tallystick_node.consensus.stale_replica import refresh_marker_forever
-from tallystick_node.consensus.status import PeerProgress, ReplicaStatus, status_of
+from tallystick_node.consensus.status import PeerProgress, ReplicaStatus, export_forever, status_of
 from tallystick_node.environment import THIS_MACHINE, Environment, What
 from tallystick_node.errors import (
     NotLeaderError,
@@ -279,6 +279,7 @@ class Replica:
         self.fitness.judge()
         self._tasks = [
             asyncio.create_task(self._tick_forever(), name="ticks"),
+            asyncio.create_task(export_forever(self.status, self._metrics.replica), name="metrics"),
             asyncio.create_task(self.fitness.run(self.links.ask_vitals), name="fitness"),
             asyncio.create_task(
                 refresh_marker_forever(

@@ -1,5 +1,6 @@
-"""A replica's Raft status, as reported by GetStatus."""
+"""A replica's Raft status, as reported by GetStatus and the metrics."""
 
+import asyncio
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import Final
@@ -8,6 +9,8 @@ from tallystick_core import PeerState
 
 from tallystick_node.consensus.actions import Role
 from tallystick_node.consensus.shell import Consensus
+from tallystick_node.limits import VITALS_INTERVAL_S
+from tallystick_node.metrics import ReplicaMetrics
 
 _PEER_STATES: Final = {
     PeerState.PROBE: "probe",
@@ -41,6 +44,8 @@ class ReplicaStatus:
     commit_index: int
     applied_index: int
     peers: tuple[PeerProgress, ...]
+    voter_count: int
+    learner_count: int
 
 
 def status_of(
@@ -66,4 +71,20 @@ def status_of(
             )
             for raft_id in sorted(peers)
         ),
+        voter_count=len(status.voters),
+        learner_count=len(status.learners),
     )
+
+
+async def export_forever(read: Callable[[], ReplicaStatus], metrics: ReplicaMetrics) -> None:
+    """Copies the status into the metrics, because the scraping thread must not use the core."""
+    while True:
+        status = read()
+        metrics.peers_connected.set(sum(peer.connected for peer in status.peers))
+        metrics.voters.set(status.voter_count)
+        metrics.learners.set(status.learner_count)
+        followers = status.peers if status.role is Role.LEADER else ()
+        metrics.lag.values = {
+            peer.raft_id: status.last_index - peer.match_index for peer in followers
+        }
+        await asyncio.sleep(VITALS_INTERVAL_S)

@@ -180,18 +180,18 @@ class Pipeline:
             fast_path: Allows the fast path, which may propose a small message before returning.
         """
         if not self._leading:
-            return refuse_whole(message, Code.NOT_LEADER, leader=self.leader_hint())
+            return self._counted(refuse_whole(message, Code.NOT_LEADER, leader=self.leader_hint()))
         if len(message) > MAX_BLOCK_BODY_BYTES:
-            return refuse_whole(message, Code.TOO_LARGE)
+            return self._counted(refuse_whole(message, Code.TOO_LARGE))
         if not message:
-            return refuse_whole(message, Code.MALFORMED)
+            return self._counted(refuse_whole(message, Code.MALFORMED))
         size = len(message)
         if not self.connections.admit(connection, size):
-            return refuse_whole(message, Code.OVERLOADED)
+            return self._counted(refuse_whole(message, Code.OVERLOADED))
         future: asyncio.Future[SubmitResponse] = self._loop.create_future()
         # Release the charge when the message leaves the pipeline, not when its client disconnects.
         # Otherwise a client could fill the queues by sending and cancelling.
-        future.add_done_callback(lambda _: self.connections.release(connection, size))
+        future.add_done_callback(lambda reply: self._finished(reply, connection, size))
         submission = Submission(message, connection, future, self._loop.time())
         if fast_path and size <= SMALL_VERIFY_BYTES and self._can_use_fast_path(connection):
             self._order_fast_path(submission)
@@ -201,6 +201,15 @@ class Pipeline:
         if not self._may_wait:
             self._wake.set()
         return submission
+
+    def _finished(self, reply: asyncio.Future[SubmitResponse], connection: str, size: int) -> None:
+        self.connections.release(connection, size)
+        if not reply.cancelled():
+            self._counted(reply.result())
+
+    def _counted(self, response: SubmitResponse) -> SubmitResponse:
+        self.metrics.count_rejections(response.outcomes[0 :: OUTCOME.size])
+        return response
 
     async def run(self) -> None:
         """Verifies queued messages and proposes blocks, until cancelled."""
