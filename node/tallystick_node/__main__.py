@@ -4,7 +4,7 @@ import gc
 import sys
 from pathlib import Path
 
-from tallystick_node.errors import NodeError
+from tallystick_node.errors import NodeError, TemporaryStartError
 from tallystick_node.fatal_errors import ExitCode
 from tallystick_node.launch import restart_with_environment
 
@@ -24,7 +24,7 @@ def main() -> int:
         run_node(Path(sys.argv[1]))
     except NodeError as error:
         sys.stderr.write(f"tallystick node: {error}\n")
-        return ExitCode.REFUSED
+        return ExitCode.TEMPORARY if isinstance(error, TemporaryStartError) else ExitCode.REFUSED
     return ExitCode.OK
 
 

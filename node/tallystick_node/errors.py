@@ -7,7 +7,8 @@ NodeError
 │   ├── AlreadyInitialisedError
 │   ├── WrongStoreError        the data belongs to another ledger, node or incarnation
 │   ├── DraftRulesError        the ledger uses draft rules, which no release supports
-│   ├── AddressTakenError      a listen address is in use or not local (.address)
+│   ├── TemporaryStartError    a later start may succeed unchanged: the store is locked, say
+│   │   └── AddressTakenError  a listen address is in use or not local (.address)
 │   ├── RefusedByPeerError     a peer knows this node with a different incarnation
 │   ├── ReplacedError          the ledger was restored from a backup without this node
 │   ├── JoiningError           the join file is corrupt, expired or for another node
@@ -53,7 +54,11 @@ class DraftRulesError(StartRefusedError):
     """The ledger uses a draft rules version that this release cannot run."""
 
 
-class AddressTakenError(StartRefusedError):
+class TemporaryStartError(StartRefusedError):
+    """The node cannot start now, but the cause may pass without any change to the node."""
+
+
+class AddressTakenError(TemporaryStartError):
     """A listen address is already in use or is not local to this machine.
 
     Attributes:

@@ -26,6 +26,8 @@ class ExitCode(IntEnum):
     """The node refused to run: bad settings, a missing or corrupt store, or peer rejection."""
     FATAL = 70
     """A write, an fsync, the native core or another component failed."""
+    TEMPORARY = 75
+    """The node cannot start yet: an address is unavailable, or the store is locked or full."""
 
 
 def fatal(part: str, error: BaseException | str, code: ExitCode = ExitCode.FATAL) -> NoReturn:

@@ -28,4 +28,6 @@ def test_a_node_that_must_not_run_is_not_started_again(text: str) -> None:
     assert service["Restart"] == "always"
     assert str(int(ExitCode.REFUSED)) in service["RestartPreventExitStatus"].split()
     assert str(int(ExitCode.FATAL)) not in service["RestartPreventExitStatus"].split()
+    assert str(int(ExitCode.TEMPORARY)) not in service["RestartPreventExitStatus"].split()
     assert service["ExecStart"].endswith('/100 %%d/node-1"')
+    assert parser["Unit"]["RequiresMountsFor"] == service["ReadWritePaths"]

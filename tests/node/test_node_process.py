@@ -121,7 +121,17 @@ async def test_a_taken_port_is_said_by_its_name(cluster: Cluster, setting: str) 
         lines = [line for line in settings.read_text().splitlines() if setting not in line]
         settings.write_text("\n".join([f'{setting} = "{address}"', *lines]) + "\n")
         done = await run(node)
-    assert done.returncode == ExitCode.REFUSED, done.stderr
+    assert done.returncode == ExitCode.TEMPORARY, done.stderr
     assert "Traceback" not in done.stderr
     assert f"cannot listen on {address} ({setting})" in done.stderr.splitlines()[-1]
     assert "change it in node.toml" in done.stderr.splitlines()[-1]
+
+
+@pytest.mark.thorough
+async def test_a_locked_store_is_a_temporary_failure(cluster: Cluster) -> None:
+    node = cluster.nodes[1]
+    write_settings(node)
+    await node.start()
+    done = await run(node)
+    assert done.returncode == ExitCode.TEMPORARY, done.stderr
+    assert "cannot open the store" in done.stderr

@@ -20,6 +20,7 @@ _UNIT: Final = """\
 Description=Tallystick node {raft_id}
 Wants=network-online.target time-sync.target
 After=network-online.target time-sync.target
+RequiresMountsFor={directory}
 StartLimitIntervalSec=0
 
 [Service]

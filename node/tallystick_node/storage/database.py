@@ -61,6 +61,7 @@ from tallystick_node.errors import (
     DamagedLogError,
     NotInitialisedError,
     StartRefusedError,
+    TemporaryStartError,
 )
 from tallystick_node.launch import raise_file_limit
 from tallystick_node.limits import (
@@ -84,6 +85,9 @@ _FREED: Final = "freed.sst"
 _CACHED_END_BYTES: Final = 64 * 1024
 # Without compaction, level 0 only grows, so its file count must never stall writes.
 _NO_TRIGGER: Final = 1 << 30
+# RocksDB reports errors only as text.
+_TEMPORARY_ERRORS: Final = ("While lock file", "No space left on device")
+_NO_DIRECT_IO: Final = "Direct I/O is not supported"
 
 
 class Database:
@@ -255,7 +259,9 @@ def _explained(path: Path) -> Iterator[None]:
     except Exception as error:
         if "orrupt" in str(error):
             raise DamagedLogError(f"the store in {path} is corrupt: {error}") from error
-        raise StartRefusedError(f"cannot open the store in {path}: {error}") from error
+        is_temporary = any(text in str(error) for text in _TEMPORARY_ERRORS)
+        error_type = TemporaryStartError if is_temporary else StartRefusedError
+        raise error_type(f"cannot open the store in {path}: {error}") from error
 
 
 def _open(path: Path, *, create: bool, drop_torn_log: bool = False, turn: int = 0) -> Rdict:
@@ -280,7 +286,14 @@ def _open(path: Path, *, create: bool, drop_torn_log: bool = False, turn: int = 
     # Otherwise the last cursor's owner deletes obsolete files, holding the GIL for seconds.
     options.set_avoid_unnecessary_blocking_io(True)
     options.set_keep_log_file_num(4)
-    rocks = Rdict(str(path), options, column_families=families)
+    try:
+        rocks = Rdict(str(path), options, column_families=families)
+    except Exception as error:
+        if _NO_DIRECT_IO not in str(error):
+            raise
+        # Direct I/O only saves CPU time. Durability comes from fsync in either case.
+        options.set_use_direct_io_for_flush_and_compaction(False)
+        rocks = Rdict(str(path), options, column_families=families)
     if rebuild:
         for name in INDEXES:
             rocks.drop_column_family(name)
