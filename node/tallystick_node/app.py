@@ -554,7 +554,10 @@ class Node:
         leader = members.get(self.replica.leader_id)
         if leader is None and self.config.raft_id not in members:
             leader = next(iter(members.values()), None)
-        return None if leader is None else wire.LeaderHint(leader.raft_id, leader.client_address)
+        if leader is None:
+            return None
+        connected_to = self.replica.links.connected_to(leader.raft_id)
+        return wire.LeaderHint(leader.raft_id, self.config.client_address(leader, connected_to))
 
     def status(self) -> pb.GetStatusResponse:
         """Returns the GetStatus response, without the state digest."""

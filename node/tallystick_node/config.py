@@ -196,7 +196,8 @@ class NodeConfig(BaseSettings):
             the host of `listen_client`. Empty disables them.
         listen_metrics: The host:port of the Prometheus endpoint. Disabled if unset.
         reflection: Whether to enable gRPC reflection, for tools such as grpcurl.
-        nodes: The addresses of every node in the genesis, including this one, by Raft id.
+        nodes: The addresses of every node in the genesis, including this one, by Raft id. Entries
+            for other members are optional, and take precedence over the ledger (`peer_addresses`).
     """
 
     model_config: ClassVar[SettingsConfigDict] = SettingsConfigDict(
@@ -277,6 +278,29 @@ class NodeConfig(BaseSettings):
         return replace(
             found, members={each: self._placed(found.members[each]) for each in found.members}
         )
+
+    def peer_addresses(self, member: Member) -> tuple[str, ...]:
+        """Returns the addresses to try for a peer: from the settings, then from the ledger.
+
+        Either may be outdated, since a key rotation can record a new address in the ledger. Trying
+        both is safe, because keys identify nodes.
+        """
+        place = self.nodes.get(member.raft_id)
+        addresses = (place.peer if place else "", member.peer_address)
+        return tuple(dict.fromkeys(filter(None, addresses)))
+
+    def client_address(self, member: Member, connected_to: str) -> str:
+        """Returns a member's client address, given the peer address at which it was reached.
+
+        Another node's entry overrides the ledger only if its peer address differs and works.
+        Otherwise the entry may predate a key rotation.
+        """
+        place = self.nodes.get(member.raft_id)
+        if place is None:
+            return member.client_address
+        has_moved = place.peer == connected_to != member.peer_address
+        is_own = member.raft_id == self.raft_id
+        return place.client if has_moved or is_own else member.client_address
 
     def _placed(self, member: Member) -> Member:
         place = self.nodes.get(member.raft_id)

@@ -132,5 +132,10 @@ class SimLinks:
     def is_connected(self, peer: int) -> bool:
         return peer in self._switch.open
 
+    def connected_to(self, peer: int) -> str:
+        """Returns "", because simulated peers are addressed by Raft id."""
+        del peer
+        return ""
+
     def _carry(self, to: "SimLinks", frame: bytes, arrive: Callable[[], None]) -> None:
         self._switch.network.carry(self._raft_id, to._raft_id, frame, arrive, to.context)

@@ -12,13 +12,15 @@ here too.
 
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from dataclasses import dataclass, field
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
 from typing import Final, Self
 
 import grpc
 from grpc import aio
 
-from tallystick_ledger.governance.membership import Member
+from tallystick_ledger.errors import LedgerError
+from tallystick_ledger.governance.members_file import MembersFile, file_name
 from tallystick_node.config import NodeConfig
 from tallystick_node.errors import DamagedLogError
 from tallystick_node.peers.grpc_streams import channel_to
@@ -69,7 +71,7 @@ async def repair(
         DamagedLogError: The corruption is not in a payload, or no peer has the payload.
         StartRefusedError: The store cannot be opened, for example because the node is running.
     """
-    others = config.membership(identity.genesis, identity.nodes).others(identity.raft_id)
+    others = await asyncio.to_thread(_peer_addresses, config, identity)
     store = await asyncio.to_thread(
         Store.open, config.directory / DATABASE_DIRECTORY, identity, for_repair=True
     )
@@ -79,6 +81,28 @@ async def repair(
         return Repaired(config.raft_id, store.last_index, put_back)
     finally:
         await asyncio.to_thread(store.close)
+
+
+def _peer_addresses(config: NodeConfig, identity: NodeIdentity) -> dict[int, list[str]]:
+    """Returns the addresses to try for each peer in the newest membership in the directory."""
+    genesis = identity.genesis
+    given = newest = config.membership(genesis, identity.nodes)
+    saved: Mapping[int, str] = {}
+    path = config.directory / file_name(genesis.ledger_id)
+    # The file is missing until the first change, and may be as corrupt as the log.
+    with suppress(OSError, ValueError, LedgerError):
+        file = MembersFile.parse(path.read_text(encoding="utf-8"))
+        proved, saved = file.verify(genesis).newest, file.addresses
+        newest = proved if proved.number > given.number else given
+    found = {}
+    for raft_id, member in newest.others(identity.raft_id).items():
+        address = saved.get(raft_id, "").partition(" ")[0]
+        addresses = (
+            *config.peer_addresses(replace(member, peer_address=address)),
+            *config.peer_addresses(given.members.get(raft_id, member)),
+        )
+        found[raft_id] = list(dict.fromkeys(addresses))
+    return found
 
 
 async def repair_entries(
@@ -125,11 +149,11 @@ async def _put_back(store: Store, lost: Sequence[int], peers: Sequence[int], ask
 class _Peers:
     """Lazily opened gRPC channels for fetching log entries from peers."""
 
-    def __init__(self, others: Mapping[int, Member], identity: NodeIdentity) -> None:
+    def __init__(self, others: dict[int, list[str]], identity: NodeIdentity) -> None:
         self._others = others
         self._identity = identity
         self._hello = Hello(identity.lineage, identity.raft_id, identity.incarnation)
-        self._channels: dict[int, aio.Channel] = {}
+        self._channels: dict[tuple[int, str], aio.Channel] = {}
 
     async def __aenter__(self) -> Self:
         return self
@@ -139,10 +163,21 @@ class _Peers:
             await channel.close()
 
     async def ask(self, peer: int, index: int) -> bytes:
-        if peer not in self._channels:
-            address = self._others[peer].peer_address
-            self._channels[peer] = channel_to(self._identity, peer, address)
-        call: aio.UnaryUnaryMultiCallable[bytes, bytes] = self._channels[peer].unary_unary(
+        reasons = []
+        for address in self._others[peer]:
+            try:
+                payload = await self._ask_at(peer, address, index)
+            except NoAnswerError as error:
+                reasons.append(f"{error} ({address})")
+            else:
+                self._others[peer] = [address]
+                return payload
+        raise NoAnswerError(", ".join(reasons) or "no address is known")
+
+    async def _ask_at(self, peer: int, address: str, index: int) -> bytes:
+        if (peer, address) not in self._channels:
+            self._channels[peer, address] = channel_to(self._identity, peer, address)
+        call: aio.UnaryUnaryMultiCallable[bytes, bytes] = self._channels[peer, address].unary_unary(
             f"/{SERVICE}/{ENTRY}"
         )
         metadata = self._hello.metadata()

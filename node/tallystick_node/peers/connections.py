@@ -70,7 +70,9 @@ class Connections(Transport):
         self._lineage = lineage = RestoreEpoch(identity, vitals(), membership, operators)
         pins, certificates = Incarnations(store), LinkCertificates(identity)
         self._proofs = Handshakes(identity, membership)
-        super().__init__(identity, certificates, self._proofs, lineage, (), pins, events)
+        super().__init__(
+            identity, certificates, self._proofs, lineage, config.peer_addresses, pins, events
+        )
         self._open_lanes = InboundStreams((), lineage, pins, self.call_back)
         self._recoveries = Recoveries(
             identity, membership, pins, witness, operators, self._open_lanes.end

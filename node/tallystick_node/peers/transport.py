@@ -96,25 +96,25 @@ class Transport:
         certificates: LinkCertificates,
         proofs: Handshakes,
         lineage: RestoreEpoch,
-        peers: Collection[Member],
+        addresses_of: Callable[[Member], tuple[str, ...]],
         pins: Incarnations,
         events: LinkEvents,
     ) -> None:
-        """Creates the streams. Call `start` to connect them.
+        """Creates a transport without streams. Call `change_peers` to add them.
 
         Args:
             identity: This node's certificate and CAs.
             certificates: The TLS contexts for direct connections.
             proofs: Creates the proofs that identify this node before the TLS handshake.
             lineage: This node's restore epoch.
-            peers: All peers.
+            addresses_of: Returns the addresses to try for a peer, in order of preference.
             pins: The peers' pinned incarnations.
             events: The callbacks for connection failures and rejections.
         """
         self._shared = (identity, certificates, proofs, lineage, pins, events)
         self._lanes: dict[tuple[int, bool], PeerStream] = {}
         self._tasks: dict[PeerStream, asyncio.Task[None]] = {}
-        self._add(peers)
+        self._addresses_of = addresses_of
 
     def start(self) -> None:
         """Starts connecting the streams that are not running yet."""
@@ -131,8 +131,8 @@ class Transport:
 
     def change_peers(self, peers: Collection[Member]) -> None:
         """Adds and removes streams to match `peers`. Call `start` to connect new ones."""
-        addresses = {peer.raft_id: peer.peer_address for peer in peers}
-        self._drop(lambda lane: addresses.get(lane.peer) != lane.address)
+        addresses = {peer.raft_id: self._addresses_of(peer) for peer in peers}
+        self._drop(lambda lane: addresses.get(lane.peer) != lane.addresses)
         self._add(peers)
 
     def end_keys(self, raft_ids: Collection[int]) -> None:
@@ -153,10 +153,10 @@ class Transport:
         # Two connections, so that a large append cannot delay a heartbeat.
         for lane, limit in ((b"B", MAX_BULK_QUEUE_BYTES), (b"C", MAX_CONTROL_QUEUE_BYTES)):
             for peer in peers:
-                place = peer.raft_id, lane == b"B"
-                if peer.peer_address and place not in self._lanes:
+                place, addresses = (peer.raft_id, lane == b"B"), self._addresses_of(peer)
+                if addresses and place not in self._lanes:
                     self._lanes[place] = PeerStream(
-                        peer.raft_id, lane, peer.peer_address, limit, *self._shared
+                        peer.raft_id, lane, addresses, limit, *self._shared
                     )
                 if place in self._lanes:
                     self._lanes[place].expect(peer)
@@ -193,11 +193,18 @@ class Transport:
         lanes = [self._lanes.get((peer, bulk)) for bulk in (True, False)]
         return all(lane is not None and lane.is_open for lane in lanes)
 
+    def connected_to(self, peer: int) -> str:
+        """Returns the address at which `peer` was last reached, or "" if it never was."""
+        lane = self._lanes.get((peer, False))
+        return "" if lane is None else lane.connected_to
+
 
 class PeerStream:
     """One outbound stream to a peer, reconnected with exponential backoff.
 
     Attributes:
+        addresses: The addresses to try, in order of preference.
+        connected_to: The address of the latest successful connection, which is tried first.
         has_called: Set if the peer has connected to this node since the last attempt.
     """
 
@@ -205,7 +212,7 @@ class PeerStream:
         self,
         peer: int,
         lane: bytes,
-        address: str,
+        addresses: tuple[str, ...],
         limit_bytes: int,
         identity: NodeIdentity,
         certificates: LinkCertificates,
@@ -217,7 +224,9 @@ class PeerStream:
         self.peer = peer
         self.name = LANES[lane]
         self._lane = lane
-        self.address = address
+        self.addresses = addresses
+        self.address = addresses[0]  # of the current attempt
+        self.connected_to = ""
         self._limit_bytes = limit_bytes
         self._identity = identity
         self._certificates = certificates
@@ -228,7 +237,7 @@ class PeerStream:
         self._events = events
         self._way: OutboundConnection | GrpcStream | None = None
         self._listed: frozenset[bytes] | None = None  # None accepts any key
-        self._warned = ""
+        self._warned: dict[str, str] = {}  # the latest reason, by address
         self._closed_s = time.monotonic()
         self._pause_s = RECONNECT_FIRST_S
         self.has_called = asyncio.Event()
@@ -268,13 +277,18 @@ class PeerStream:
     async def run(self) -> None:
         """Connects and reconnects until cancelled."""
         while True:
-            try:
-                await self._serve()
-            except (PeerRefusalError, _PeerMismatchError, OSError, *BROKEN) as error:
-                self._explain(error)
-            except asyncio.CancelledError:
-                if is_cancelling():
-                    raise
+            closed_s = self._closed_s
+            for address in sorted(self.addresses, key=lambda each: each != self.connected_to):
+                self.address = address
+                try:
+                    await self._serve()
+                except (PeerRefusalError, _PeerMismatchError, OSError, *BROKEN) as error:
+                    self._explain(error)
+                except asyncio.CancelledError:
+                    if is_cancelling():
+                        raise
+                if self._closed_s != closed_s:  # the address worked
+                    break
             with suppress(TimeoutError):
                 async with asyncio.timeout(self._pause_s):
                     await self.has_called.wait()
@@ -347,8 +361,12 @@ class PeerStream:
             )
 
     async def _use(self, way: OutboundConnection | GrpcStream) -> None:
-        self._way = way
-        self._warned = ""
+        if self.address not in {self.addresses[0], self.connected_to}:
+            _log.warning(
+                "the peer's address in node.toml is outdated", peer=self.peer, using=self.address
+            )
+        self._way, self.connected_to = way, self.address
+        self._warned.clear()
         self._pause_s = RECONNECT_FIRST_S
         try:
             await way.until_ended()
@@ -390,8 +408,8 @@ class PeerStream:
 
     def _warn(self, event: str, why: str) -> None:
         """Logs a warning, unless the reason is the same as last time."""
-        if why != self._warned:
-            self._warned = why
+        if why != self._warned.get(self.address):
+            self._warned[self.address] = why
             _log.warning(event, peer=self.peer, why=why)
 
     def _lost(self) -> None:
