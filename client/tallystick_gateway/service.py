@@ -54,11 +54,7 @@ class Caller:
 
 
 class PaymentRequired(ApiError):  # noqa: N818 - the name of the status
-    """A 402 error.
-
-    Attributes:
-        accepts: The x402 offers that would pay for the call.
-    """
+    """A 402 error, with the x402 offers that would pay for the call in `accepts`."""
 
     def __init__(self, error: ApiError, accepts: list[dict[str, object]]) -> None:
         super().__init__(error.status, error.code, error.message)
@@ -68,13 +64,7 @@ class PaymentRequired(ApiError):  # noqa: N818 - the name of the status
 class Service:
     """Everything behind HTTP.
 
-    Attributes:
-        settings: The current settings, with the routes as they were last reloaded.
-        holds: Creates and settles holds.
-        upstreams: Calls model servers.
-        metrics: What is counted.
-        monitor: Watches the event loop.
-        x402: Makes offers and checks payments; None if x402 is off.
+    `settings` has the routes as they were last reloaded. `x402` is None if x402 is off.
     """
 
     def __init__(
@@ -115,7 +105,10 @@ class Service:
         if self._quotes is not None:
             await self._quotes.load(settings.routes, settings.quoted_names)
         elif settings.quoted_names:
-            raise ConfigurationError("Prices need a price_key.", advice="Set it, and restart.")
+            raise ConfigurationError(
+                "A route sets prices, but the gateway was started without a price_key.",
+                advice="Set price_key and restart the gateway.",
+            )
         self.metrics.add_models(settings.routes)
         self.settings = settings
 
@@ -182,7 +175,9 @@ class Service:
                 pricing = await self._card_in_force(request, error.receipt.timestamp_ns)
                 return await self._reserve(request, caller.payer, pricing, prompt_tokens)
         if caller.payment is None or self.x402 is None:
-            raise refusals.payment_required("payment_required", "Send an API key, or pay by x402.")
+            raise refusals.payment_required(
+                "payment_required", "Missing payment. Send an API key, or pay by x402."
+            )
         pricing = await self._pricing(request.model, caller)
         amount = pricing.maximum(prompt_tokens, request.output_bound)
         self.x402.check(caller.payment, pricing, amount)

@@ -41,7 +41,7 @@ def require_name_size(text: str) -> str:
     size = len(text.encode("utf-8", "surrogatepass"))
     if not 1 <= size <= MAX_NAME_BYTES:
         raise InvalidArgument(
-            f"The name {_shown(text)} is {size} bytes long.",
+            f"Invalid name: {_shown(text)} is {size} bytes long.",
             advice=f"Names must be 1 to {MAX_NAME_BYTES} bytes long.",
         )
     return text
@@ -100,5 +100,4 @@ def _is_hidden(character: str) -> bool:
 
 
 def _shown(text: str) -> str:
-    """Quotes a name in ASCII for an error message, truncating it if it is long."""
     return ascii(text) if len(text) <= _SHOWN_CHARACTERS else ascii(text[:_SHOWN_CHARACTERS]) + "…"

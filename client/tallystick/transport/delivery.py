@@ -32,13 +32,7 @@ class Delivery(ABC, Generic[Outcome]):
     """Sends envelopes to the leader, retrying until each has an outcome or times out."""
 
     def __init__(self, pool: NodePool, surroundings: Environment, attempt_timeout_s: float) -> None:
-        """Creates the sender without starting a task.
-
-        Args:
-            pool: The nodes to ask.
-            surroundings: Clock and jitter.
-            attempt_timeout_s: After this time without an answer, another node is asked.
-        """
+        """Starts no task. After `attempt_timeout_s` without an answer, another node is asked."""
         self._pool = pool
         self._environment = surroundings
         self._attempt_timeout_s = attempt_timeout_s
@@ -102,10 +96,11 @@ class Delivery(ABC, Generic[Outcome]):
                 await asyncio.sleep(backoff.next_delay_s(step.retry_after_s))
 
     async def _try(self, node: Node, batch: list[Waiting[Outcome]]) -> Step:
-        """Makes or finishes one attempt, converting connection errors to a `Step`."""
+        """Makes one attempt, converting connection errors to a `Step`."""
         try:
             await node.connect(min(limits.CONNECT_TIMEOUT_S, self._attempt_timeout_s))
-            return await self._attempt(node, batch)
+            # A caller may have timed out or cancelled meanwhile, believing that nothing was sent.
+            return await self._attempt(node, batch) if _drop_answered(batch) else Step()
         except NotConnected as error:
             for waiting in batch:
                 waiting.cause, waiting.advice = str(error), error.advice

@@ -44,14 +44,10 @@ _KEY: Final = re.compile(r"\b(sk-|Bearer )[\w*.-]{6,}")
 def upstream_error(
     route: Route, model: str, body: Json, status: int | None = None, retry_after: str = ""
 ) -> UpstreamError:
-    """Returns the client's error.
+    """Returns the client's error for an upstream error response or event.
 
-    Args:
-        route: The route that was called.
-        model: Its name, which replaces the server's name for the model.
-        body: The error response or event.
-        status: The HTTP status; None for an error inside a 200 response.
-        retry_after: The server's Retry-After header.
+    `model`, the route's name, replaces the server's name for the model. `status` is None for an
+    error inside a 200 response. `retry_after` is the server's Retry-After header.
     """
     error = as_object(body.get("error")) or body
     texts = (error.get("message"), body.get("error"), body.get("detail"))
@@ -59,7 +55,7 @@ def upstream_error(
     code, kind, param = (_name(route, error.get(name)) for name in ("code", "type", "param"))
     status = status or _status_of(error, code, kind)
     is_context = _CONTEXT.search(f"{code} {kind} {message}")
-    if status >= 500 and not _INPUT_TOO_LARGE.fullmatch(message):
+    if (status >= 500 or not (status or is_context)) and not _INPUT_TOO_LARGE.fullmatch(message):
         message = ""  # it can quote the output, which a failed call does not pay for
     status, message = status or 500, _redacted(route, model, message)
     if status in _ABOUT_PROVIDER or {code, kind} & _PROVIDER_CODES:

@@ -100,17 +100,7 @@ class Transport:
         pins: Incarnations,
         events: LinkEvents,
     ) -> None:
-        """Creates a transport without streams. Call `change_peers` to add them.
-
-        Args:
-            identity: This node's certificate and CAs.
-            certificates: The TLS contexts for direct connections.
-            proofs: Creates the proofs that identify this node before the TLS handshake.
-            lineage: This node's restore epoch.
-            addresses_of: Returns the addresses to try for a peer, in order of preference.
-            pins: The peers' pinned incarnations.
-            events: The callbacks for connection failures and rejections.
-        """
+        """Creates no streams yet. `addresses_of` lists the addresses to try for a peer."""
         self._shared = (identity, certificates, proofs, lineage, pins, events)
         self._lanes: dict[tuple[int, bool], PeerStream] = {}
         self._tasks: dict[PeerStream, asyncio.Task[None]] = {}
@@ -125,7 +115,6 @@ class Transport:
                 self._tasks[lane] = task
 
     def stop_dialling(self) -> None:
-        """Closes all outbound streams and stops reconnecting."""
         for task in self._tasks.values():
             task.cancel()
 
@@ -320,7 +309,6 @@ class PeerStream:
         return await dial(*to, self._proofs.make(self.peer, is_next=True))
 
     async def _serve_by_stream(self) -> None:
-        """Runs one connection over gRPC."""
         channel = channel_to(self._identity, self.peer, self.address)
         stream = GrpcStream(channel, self.name, self._hello)
         try:
@@ -353,7 +341,7 @@ class PeerStream:
             raise _PeerMismatchError("the peer did not send a valid hello")
         if hello.raft_id != self.peer or hello.ledger_id != self._hello.ledger_id:
             raise _PeerMismatchError(
-                f"the server is node {hello.raft_id} of ledger {hello.ledger_id.hex()}"
+                f"wrong peer: the server is node {hello.raft_id} of ledger {hello.ledger_id.hex()}"
             )
         if not await self._pins.accepts(self.peer, hello.incarnation):
             raise _PeerMismatchError(
@@ -418,7 +406,6 @@ class PeerStream:
 
 
 def _reason(error: Exception) -> str:
-    """Returns a short, human-readable description of a connection error."""
     if isinstance(error, aio.AioRpcError):
         return error.details() or error.code().name
     names_itself = isinstance(error, ssl.SSLError | socket.gaierror)
