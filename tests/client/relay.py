@@ -1,15 +1,17 @@
 """A loopback relay that can silently drop connections, like a router or a sleeping laptop.
 
-There is no FIN and no reset; data just stops. New connections still work.
+There is no FIN and no reset; data just stops. New connections still work. With several targets, it
+is a round-robin load balancer.
 """
 
 import asyncio
+from itertools import cycle
 from typing import Self
 
 
 class Relay:
-    def __init__(self, target: str) -> None:
-        self._target = target.rsplit(":", 1)
+    def __init__(self, *targets: str) -> None:
+        self._targets = cycle(each.rsplit(":", 1) for each in targets)
         self._age = 0
         self._pumps: set[asyncio.Task[None]] = set()
         self._writers: list[asyncio.StreamWriter] = []
@@ -36,7 +38,11 @@ class Relay:
 
     async def _accept(self, near: asyncio.StreamReader, back: asyncio.StreamWriter) -> None:
         self.connections += 1
-        far, forth = await asyncio.open_connection(*self._target)
+        try:
+            far, forth = await asyncio.open_connection(*next(self._targets))
+        except OSError:
+            back.close()
+            return
         self._writers += [back, forth]
         for source, sink in ((near, forth), (far, back)):
             pump = asyncio.create_task(self._pump(source, sink, self._age))
@@ -53,4 +59,4 @@ class Relay:
             if self._age == age:
                 sink.close()
         except OSError:
-            pass
+            sink.close()

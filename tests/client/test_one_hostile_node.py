@@ -14,6 +14,7 @@ import pytest
 import pytest_asyncio
 from tests.client.conftest import Market, populate
 from tests.client.fake_node import Context, FakeCluster, FakeNode, _split
+from tests.client.relay import Relay
 
 from tallystick import OutcomeUnknown, Presence, TallystickError, errors
 from tallystick.results import OUTCOME
@@ -291,3 +292,13 @@ async def test_it_cannot_invent_the_decimals_of_a_unit(market: Market) -> None:
     told = await market.client.units.registered(market.unit)
     assert told is not None
     assert (told.symbol, told.exponent) == ("TOKEN", 3)
+
+
+async def test_a_node_cannot_confirm_itself_at_a_second_address(market: Market) -> None:
+    node = liar(market)
+    async with Relay(node.address) as alias:
+        hint = wire.LeaderHint(1, alias.address)
+        node.lies = [refusal(Code.NOT_LEADER, leader=hint), refusal(Code.TOO_LATE)]
+        node.envelope_lie = pb.GetEnvelopeResponse(presence=Presence.NEVER.value)
+        await market.client.transfer(market.payer_account, market.payee_account, 100, deadline_s=5)
+    assert not node.lies

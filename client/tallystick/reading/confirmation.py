@@ -200,12 +200,14 @@ class Confirmer:
             return verdict
         request = envelope_request(stored.envelope_id, whose)
         question = _Question(request, key, stored.valid_until_ns)
-        heard = [] if verdict is None else [gist(verdict)]
+        # An address from a hint may lead to one of the witnesses, which must not count twice.
+        heard = [gist(verdict)] if verdict is not None and source in self._pool.witnesses else []
         others = [each for each in self._pool.witnesses if verdict is None or each != source]
         try:
             async for info in self._answers(others, question):
                 said = meaning(info, stored)
-                if self._pool.is_lone or (not heard and is_done(said)) or gist(said) in heard:
+                is_undisputed = verdict is None and not heard and is_done(said)
+                if self._pool.is_lone or is_undisputed or gist(said) in heard:
                     return said
                 heard.append(gist(said))
         except AccessDenied as error:

@@ -9,6 +9,11 @@ target changes only on evidence about the current one:
     NOT_LEADER without, UNAVAILABLE the next in the list (round robin)
     no connection, RPC failed       the next in the list
 
+A hint may be useless to this client, for example behind NAT. If it fails, the round robin resumes
+after the node that gave it, so every endpoint gets its turn. An address may also be a load
+balancer's, so it gets a new connection for its next turn if its node could not help. The exception
+is an address that confirms rejections: reconnecting would steer all of those to the same node.
+
 When a node dies, several operations fail together. Each reports *which* node it used, so only the
 first report moves the target.
 
@@ -116,6 +121,9 @@ class Node:
 
     Use it only from the event loop that first uses it. A call in progress keeps its connection even
     if the channel is replaced.
+
+    Attributes:
+        has_connected: Whether the address has ever accepted a connection.
     """
 
     def __init__(
@@ -137,6 +145,8 @@ class Node:
         self._tls = credentials
         self._name = name
         self._lost = lost
+        self.has_connected = False
+        self._was_unhelpful = False  # it reported on this channel that it has no lead or quorum
         self._channel = dial(address, credentials, name)
         self._line = PersistentStream(self.submit_stream, self._found_links)
         self._link: DirectConnection | None = None
@@ -200,6 +210,15 @@ class Node:
                     now_s = asyncio.get_running_loop().time()
                     self._no_links_until_s = now_s + limits.LINK_IDLE_S
 
+    def not_leader(self) -> None:
+        """Records a NOT_LEADER response."""
+        self._was_unhelpful = True
+
+    def try_another(self) -> None:
+        """Reconnects if the node could not help, so that a load balancer can pick another."""
+        if self._was_unhelpful and self._channel.get_state() is grpc.ChannelConnectivity.READY:
+            self.open(self._tls)
+
     def let_go(self) -> None:
         """Closes the persistent stream and the direct connection."""
         self._line.end()
@@ -257,6 +276,7 @@ class Node:
             answer = await call
         except grpc.aio.AioRpcError as error:
             is_silent = _is_silence(error)
+            self._was_unhelpful |= error.code() is grpc.StatusCode.UNAVAILABLE
             raise
         else:
             is_silent = False
@@ -289,6 +309,7 @@ class Node:
         self.let_go()
         self._line = PersistentStream(self.submit_stream, self._found_links)
         self._channel = dial(self.address, tls, self._name)
+        self._was_unhelpful = False
         self._silent_since_s = math.inf
 
     async def connect(self, timeout_s: float, *, patient: bool = False) -> None:
@@ -305,6 +326,7 @@ class Node:
         channel = self._channel
         state = channel.get_state(try_to_connect=True)
         if state is grpc.ChannelConnectivity.READY:
+            self.has_connected = True
             return
         try:
             async with asyncio.timeout(timeout_s):
@@ -317,6 +339,7 @@ class Node:
                     state = channel.get_state(try_to_connect=True)
         except TimeoutError:
             raise self._not_connected("did not accept a connection in time") from None
+        self.has_connected = True
 
     def _not_connected(self, what: str) -> NotConnected:
         return NotConnected(f"{self.address} {what}", proxy_advice(self.address))
@@ -372,6 +395,9 @@ class NodePool:
         self._nodes: dict[str, Node] = {}
         self._names: dict[str, str] = {}  # the TLS names expected at learned addresses
         self._former: frozenset[str] = frozenset()  # former endpoints, used only as a fallback
+        self._configured = frozenset(self._addresses)
+        self._unreachable: set[str] = set()  # from hints, and never connected
+        self._referrer = ""  # the address whose hint led to the target
         self.witnesses = tuple(self._addresses)
         self.is_lone = len(self.witnesses) == 1
         self._target = 0
@@ -380,8 +406,9 @@ class NodePool:
 
     @property
     def addresses(self) -> tuple[str, ...]:
-        """The addresses of the nodes, excluding former members."""
-        return tuple(each for each in self._addresses if each not in self._former)
+        """The addresses of the nodes, excluding former members and unreachable hints."""
+        excluded = self._former | self._unreachable
+        return tuple(each for each in self._addresses if each not in excluded)
 
     @property
     def target(self) -> Node:
@@ -418,6 +445,7 @@ class NodePool:
         target = self._addresses[self._target]
         own = [each for each in self._addresses if each not in places]
         self._former = frozenset(own)
+        self._unreachable.difference_update(places)
         self._names |= {each: name for each, name in places.items() if each not in self._addresses}
         self._addresses = [*places, *own][: limits.MAX_ENDPOINTS]
         is_there = target in self._nodes and target in self._addresses
@@ -455,11 +483,23 @@ class NodePool:
 
     def failed(self, node: Node) -> None:
         """Switches to the next node if `node` is the presumed leader."""
-        if self._addresses[self._target] == node.address:
-            self._target = (self._target + 1) % len(self._addresses)
+        addresses, address = self._addresses, node.address
+        if addresses[self._target] != address:
+            return
+        is_hint = address not in self._configured and address not in self.witnesses
+        if is_hint and not node.has_connected:
+            self._unreachable.add(address)
+        after = addresses.index(self._referrer if self._referrer in addresses else address) + 1
+        others = (each for each in addresses[after:] + addresses[:after] if each != address)
+        chosen = next((each for each in others if each not in self._unreachable), address)
+        self._target, self._referrer = addresses.index(chosen), ""
+        if chosen in self._nodes and (self.is_lone or chosen not in self.witnesses):
+            self._nodes[chosen].try_another()
 
     def not_leader(self, node: Node, hint: wire.LeaderHint | None) -> bool:
         """Follows a NOT_LEADER response's hint, and returns whether it was usable."""
+        if self._nodes.get(node.address) is node:
+            node.not_leader()
         if hint is None or not _is_address(hint.address) or hint.address == node.address:
             self.failed(node)
             return False
@@ -469,8 +509,10 @@ class NodePool:
                 return False
             self._addresses.append(hint.address)
             self.has_news = True
-        if self._addresses[self._target] in (node.address, hint.address):
+        if self._addresses[self._target] == node.address:
             self._target = self._addresses.index(hint.address)
+            self._referrer = self._referrer or node.address
+            self._unreachable.discard(hint.address)
         return True
 
     async def close(self) -> None:
