@@ -13,6 +13,8 @@ from tests.cluster.nodes import Nodes, nodes_in
 
 from tallystick import AsyncClient, Signer, SigningKey
 from tallystick.errors import InsufficientFunds, OutcomeUnknown
+from tallystick.transport.direct_connection import DirectConnection, open_link
+from tallystick_proto.transport import wire
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 
@@ -65,3 +67,29 @@ async def test_payments_continue_through_three_leader_changes(stopped: Nodes, se
             assert not isinstance(caught.value, OutcomeUnknown)
             nodes.start(leader)
         assert client.endpoints == tuple(outside)
+
+
+@pytest.mark.parametrize("is_old_node", [False, True])
+async def test_the_port_for_direct_connections_leads_to_a_follower(
+    nodes: Nodes, monkeypatch: pytest.MonkeyPatch, is_old_node: bool
+) -> None:
+    layout, leader = nodes.layout, nodes.leader()
+    follower = next(each for each in nodes.raft_ids if each != leader)
+    (opened,) = nodes.events(follower, "port for links of clients open")
+    attempts = list[bool]()
+
+    async def mapped(address: str, _: int, tls: bytes, name: str) -> DirectConnection:
+        attempts.append(False)
+        link = await open_link(address, opened["port"], tls, name)
+        attempts[-1] = True
+        return link
+
+    monkeypatch.setattr("tallystick.transport.nodes.open_link", mapped)
+    if is_old_node:
+        monkeypatch.setattr(wire, "LINKS_NODE_KEY", "not-sent")
+    async with AsyncClient(
+        layout.endpoints, layout.genesis, tls=layout.ca_pem, signer=layout.operator_key
+    ) as client:
+        for number in range(1, 30):
+            await client.principals.register(SigningKey(bytes([number]) * 32), deadline_s=15)
+    assert attempts[0] is is_old_node

@@ -150,6 +150,7 @@ class Node:
         self._channel = dial(address, credentials, name)
         self._line = PersistentStream(self.submit_stream, self._found_links)
         self._link: DirectConnection | None = None
+        self._link_name = ""  # the node name that the direct connection verified, if any
         self._linking: asyncio.Task[None] | None = None
         self._no_links_until_s = -math.inf
         self._waiting = 0  # calls in progress
@@ -188,20 +189,21 @@ class Node:
         line.answered()
         return answer
 
-    def _found_links(self, port: int) -> None:
+    def _found_links(self, port: int, name: str) -> None:
         """Opens a direct connection to the port that the node advertised, if possible."""
         if self._linking is not None and not self._linking.done():
             return
         if asyncio.get_running_loop().time() < self._no_links_until_s:
             return
         if isinstance(self._tls, bytes) and not proxy_variable(self.address):
+            self._link_name = self._name or name
             link = self._keep_link(port, self._tls)
             self._linking = asyncio.get_running_loop().create_task(link)
 
     async def _keep_link(self, port: int, tls: bytes) -> None:
         """Opens a direct connection, and closes it if this task is cancelled."""
         with suppress(OSError, ValueError):  # includes ssl.SSLError and TimeoutError
-            self._link = link = await open_link(self.address, port, tls, self._name)
+            self._link = link = await open_link(self.address, port, tls, self._link_name)
             try:
                 await link.ended.wait()
             finally:
@@ -213,6 +215,9 @@ class Node:
     def not_leader(self) -> None:
         """Records a NOT_LEADER response."""
         self._was_unhelpful = True
+        if not self._link_name:
+            # It may lead to another node of the same host. No new one opens until it has idled out.
+            self._link = None
 
     def try_another(self) -> None:
         """Reconnects if the node could not help, so that a load balancer can pick another."""

@@ -11,6 +11,7 @@ close it. If it breaks, its message's outcome is unknown, as with a unary call.
 
 import asyncio
 import math
+import re
 from typing import TYPE_CHECKING, Final
 
 import grpc
@@ -29,6 +30,7 @@ if TYPE_CHECKING:
 _PUSHBACK_KEY: Final = "grpc-retry-pushback-ms"
 _MAX_PORT: Final = 65_535
 _PORT_DIGITS: Final = 5
+_RAFT_ID: Final = re.compile("[0-9]{1,20}")
 _ENDED: Final = "the node ended the call"
 
 
@@ -40,13 +42,14 @@ class PersistentStream:
     """A reusable SubmitStream call that carries one message at a time."""
 
     def __init__(
-        self, open_call: "Callable[[], Call]", found_links: "Callable[[int], None]"
+        self, open_call: "Callable[[], Call]", found_links: "Callable[[int, str], None]"
     ) -> None:
         """Creates the stream without opening it.
 
         Args:
             open_call: Opens a `SubmitStream` call.
-            found_links: Called with the node's port for direct connections.
+            found_links: Called with the node's port for direct connections, and its TLS name. The
+                name is empty if the node is too old to report it.
         """
         self._open_call = open_call
         self._found_links = found_links
@@ -139,9 +142,12 @@ class PersistentStream:
     async def _look_for_links(self, call: "Call") -> None:
         if self._is_new:
             self._is_new = False
-            port = str(dict(await call.initial_metadata() or ()).get(wire.LINKS_KEY, ""))
+            metadata = dict(await call.initial_metadata() or ())
+            port = str(metadata.get(wire.LINKS_KEY, ""))
+            raft_id = str(metadata.get(wire.LINKS_NODE_KEY, ""))
+            name = f"node-{raft_id}" if _RAFT_ID.fullmatch(raft_id) else ""
             if port.isdecimal() and len(port) <= _PORT_DIGITS and int(port) <= _MAX_PORT:
-                self._found_links(int(port))
+                self._found_links(int(port), name)
 
     def _watch(self, wait_s: float) -> None:
         self._timer = asyncio.get_running_loop().call_later(wait_s, self._end_if_idle)

@@ -45,6 +45,8 @@ from tallystick_node.peers.tls import secure
 from tallystick_node.writing.pipeline import Pipeline
 from tallystick_node.writing.submission import Submission
 from tallystick_proto.transport.wire import (
+    LINKS_KEY,
+    LINKS_NODE_KEY,
     MAX_LINK_MESSAGE_BYTES,
     SubmitResponse,
     encode_submit_response,
@@ -72,6 +74,11 @@ class DirectConnections:
         self._tasks: set[asyncio.Task[None]] = set()
         self._clients: set[_Client] = set()
         self._handshakes = ThreadPoolExecutor(max_workers=1, thread_name_prefix="client links")
+
+    @property
+    def metadata(self) -> tuple[tuple[str, str], ...]:
+        """The gRPC metadata that advertises the port, and the node to expect there."""
+        return (LINKS_KEY, str(self.port)), (LINKS_NODE_KEY, str(self._identity.raft_id))
 
     def open(self, address: str) -> None:
         """Starts listening on `address` and sets `port`.

@@ -34,7 +34,7 @@ from tallystick_node.reading.shared_threads import SharedThreads
 from tallystick_node.reading.state_digest import StateDigests, StatusSource
 from tallystick_node.writing.pipeline import Pipeline
 from tallystick_proto.transport import wire
-from tallystick_proto.transport.wire import LINKS_KEY, WireError
+from tallystick_proto.transport.wire import WireError
 from tallystick_proto.v1 import ledger_pb2 as pb
 
 # The position of the signer's key in an envelope header (format.md 5 and 10).
@@ -83,7 +83,7 @@ class LedgerService(ReadService):
         """
         del messages
         if self.links.port:
-            await context.send_initial_metadata(((LINKS_KEY, str(self.links.port)),))
+            await context.send_initial_metadata(self.links.metadata)
         connection = context.peer()
         window: asyncio.Queue[asyncio.Task[wire.SubmitResponse] | None] = asyncio.Queue(
             STREAM_WINDOW

@@ -26,6 +26,8 @@ SUBMIT_STREAM_METHOD: Final = f"/{SERVICE}/SubmitStream"
 
 # The `SubmitStream` metadata key that advertises the node's port for direct TLS connections.
 LINKS_KEY: Final = "tallystick-links"
+# The key for the node's Raft ID beside it. Through a port mapping, the port may be another node's.
+LINKS_NODE_KEY: Final = "tallystick-links-node"
 # Larger messages use gRPC, which is as fast for them. This bounds the memory per connection.
 MAX_LINK_MESSAGE_BYTES: Final = 64 * 1024
 
