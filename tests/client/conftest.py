@@ -1,6 +1,6 @@
 """A fake cluster with some parties in it, and clients for them."""
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass
 
 import pytest_asyncio
@@ -26,10 +26,13 @@ class Market:
     surroundings: Environment
 
     def new_client(
-        self, signer: Signer | None = None, attempt_timeout_s: float = 5.0
+        self,
+        signer: Signer | None = None,
+        attempt_timeout_s: float = 5.0,
+        endpoints: Sequence[str] = (),
     ) -> AsyncClient:
         return AsyncClient(
-            self.cluster.endpoints,
+            endpoints or self.cluster.endpoints,
             self.cluster.genesis,
             tls=None,
             signer=signer or self.payer,

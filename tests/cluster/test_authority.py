@@ -12,9 +12,8 @@ from tests.cluster.test_joining import pay
 from tests.cluster.test_rekey import identity_of
 from typer.testing import CliRunner
 
-from tallystick import Client
+from tallystick import Client, SigningKey
 from tallystick.cli import app
-from tallystick.errors import ConnectionFailed
 from tallystick.profile import write_profile
 from tallystick_cluster import pki
 from tallystick_ledger.governance.members_file import file_name
@@ -82,8 +81,7 @@ def test_a_new_authority_takes_the_place_of_the_old_one(changeable: Nodes, tmp_p
     nodes.settled()
     use(first_day)  # the profile was not edited
     (stranger := tmp_path / "stranger").mkdir()
-    with pytest.raises(ConnectionFailed):  # knows the old authority only
-        use(profile_of(nodes, stranger, before))
+    use(profile_of(nodes, stranger, before))  # knows the old authority only
     peers = NodeConfig.load(nodes.directory(2)).membership(former.genesis).others(2)
     # which shows that it could connect
     with pytest.raises(RecoveryRefusedError, match="node 2 runs"):
@@ -92,6 +90,30 @@ def test_a_new_authority_takes_the_place_of_the_old_one(changeable: Nodes, tmp_p
     former = replace(former, ca_pem=nodes.layout.ca_pem, certificate_path=elsewhere)
     with pytest.raises(PeerUnreachableError):
         asyncio.run(ask_by_tls(former, peers, 3, b""))
+
+
+def test_a_running_client_survives_a_hasty_rotation(changeable: Nodes) -> None:
+    nodes, layout = changeable, changeable.layout
+    old, new = layout.directory / "authority", layout.directory / "second"
+
+    def warnings(*arguments: object) -> str:
+        words = ["authority", *map(str, arguments), "--profile", str(layout.directory)]
+        done = CliRunner().invoke(app, words)
+        assert done.exit_code == 0, (done.output, done.exception)
+        return done.stderr
+
+    with Client(
+        layout.endpoints, layout.genesis, tls=layout.ca_pem, signer=layout.operator_key
+    ) as client:
+        client.principals.register(SigningKey(b"1" * 32))
+        assert "Warning" not in warnings("renew")
+        assert "Wait at least 10 minutes" in warnings("add", new)
+        assert "Warning" not in warnings("renew"), "clients know the first CA"
+        assert "Warning: The new CA" in warnings("renew", new)
+        assert "Warning: The new CA" in warnings("end", old / pki.CA_CERTIFICATE_FILE)
+        nodes.stop()
+        nodes.start()
+        client.principals.register(SigningKey(b"2" * 32), deadline_s=50)
 
 
 def test_certificates_are_renewed_from_afar(nodes: Nodes) -> None:

@@ -4,6 +4,7 @@ import asyncio
 import os
 from collections.abc import Callable
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import TypeVar
 
@@ -94,6 +95,7 @@ class Connection:
         self.has_other_drafts = False
         self.finisher = BackgroundTasks()
         self.members = MembershipTracker(genesis, pool, environment, members)
+        pool.on_unknown_ca = partial(self.members.look_for_ca, self.finisher)
         self._questions = Reader(pool, ledger_id, environment, attempt_timeout_s)
         self._witnesses = Confirmer(
             pool, self._questions, signers, environment.now_ns, attempt_timeout_s

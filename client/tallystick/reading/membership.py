@@ -14,30 +14,41 @@ client that trusts the genesis can accept updates from any node:
 The known history can only be extended, never rolled back. A client refreshes it when a node names
 an unknown leader. A client created from a profile also refreshes it periodically and saves it next
 to the profile, so it can find the ledger after all configured nodes have left.
+
+A client that missed a CA rotation can no longer verify any node. It then fetches the changes
+without verifying the server, because they prove themselves. From such a source it takes no
+addresses, and only CAs that are newer than its own.
 """
 
 import asyncio
 import math
-from collections.abc import Collection
+from collections.abc import Awaitable, Callable, Collection
 from contextlib import suppress
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 from typing import Final
 
 import grpc.aio
+from google.protobuf.message import DecodeError
 
 from tallystick import limits
 from tallystick.environment import Environment
 from tallystick.errors import ConfigurationError, TallystickError
-from tallystick.texts.members_files import authorities, keep, read_kept
+from tallystick.texts.members_files import authorities, keep, read_kept, successors
 from tallystick.transport.background_tasks import BackgroundTasks
+from tallystick.transport.grpc_channels import proxy_variable
 from tallystick.transport.nodes import GET_MEMBERS, Node, NodePool, NotConnected
+from tallystick.transport.unverified_members import get_members_unverified
 from tallystick_ledger.errors import LedgerError, ProofError
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.members_file import History, MembersFile
 from tallystick_ledger.limits import ADDRESSES_BYTES
 from tallystick_ledger.proofs.receipts import SignedReceipt
 from tallystick_proto.v1 import ledger_pb2
+
+_Fetch = Callable[[int], Awaitable[ledger_pb2.GetMembersResponse]]
+"""Fetches one page of membership changes, given the number to skip."""
 
 _NO_GENESIS: Final = (
     "The client has only the ledger ID, but needs the genesis, which lists the nodes' keys."
@@ -74,6 +85,7 @@ class MembershipTracker:
         self._environment = surroundings
         self._path = path
         self._looked_s = -math.inf
+        self._fetched_s: dict[str, float] = {}  # the last unverified fetch, by address in the pool
         self._known: _Update | None = None
         if genesis is not None:
             file = MembersFile(genesis) if path is None else read_kept(path, genesis)
@@ -118,6 +130,27 @@ class MembershipTracker:
         if self._known is not None and (is_due or self._pool.has_news):
             self._looked_s, self._pool.has_news = now_s, False
             finisher.start(self.refresh(), "Refreshing the membership")
+
+    def look_for_ca(self, finisher: BackgroundTasks, address: str) -> None:
+        """Starts a background search for a new CA at an unverified address, if one is due."""
+        now_s = asyncio.get_running_loop().time()
+        is_due = now_s - self._fetched_s.get(address, -math.inf) >= limits.UNVERIFIED_FETCH_EVERY_S
+        if is_due and self._known is not None and not proxy_variable(address):
+            self._fetched_s[address] = now_s
+            finisher.start(self._learn_ca(address), "Looking for a new CA")
+
+    async def _learn_ca(self, address: str) -> None:
+        try:
+            async with asyncio.timeout(limits.UNVERIFIED_FETCH_EVERY_S):
+                news = await _extend(partial(get_members_unverified, address), self._news)
+        except (OSError, EOFError, ValueError, DecodeError, LedgerError):
+            return
+        added = successors(self._pool.tls or b"", news.file, news.history)
+        if added and news.history.continues(self.history):  # a concurrent fetch may be further
+            certificates = news.history.named((*self.file.certificates, *added))
+            file = replace(self.file, steps=news.file.steps, certificates=certificates)
+            self._pool.has_news = True  # for the addresses, over a verified connection
+            await self._adopt(_Update(file, news.history))
 
     async def refresh(self) -> History:
         """Fetches membership changes from the nodes and returns the updated history.
@@ -167,11 +200,15 @@ class MembershipTracker:
             addresses={raft_id: each for raft_id, each in addresses.items() if raft_id in there},
             certificates=newest.history.named((*before.certificates, *newest.file.certificates)),
         )
-        self._known = _Update(file, newest.history)
+        await self._adopt(_Update(file, newest.history))
+
+    async def _adopt(self, update: _Update) -> None:
+        """Applies and saves a verified update."""
+        self._known = update
         self._prefer()
         if self._path is not None:
             with suppress(OSError, TallystickError):  # the profile may be read-only
-                await asyncio.to_thread(keep, self._path, file)
+                await asyncio.to_thread(keep, self._path, update.file)
 
     def _prefer(self) -> None:
         """Passes the current members' addresses and CAs to the node pool."""
@@ -200,21 +237,32 @@ class MembershipTracker:
         known = self._news
         with suppress(TallystickError, LedgerError, NotConnected, grpc.aio.AioRpcError):
             await node.connect(within_s)
-            with suppress(ProofError):
-                return await _read(node, known)
-            # An earlier source may have omitted a CA change, so start again from the genesis.
-            genesis = known.history.genesis
-            whole = await _read(node, _Update(MembersFile(genesis), History.from_genesis(genesis)))
-            return whole if whole.history.continues(known.history) else None
+            return await _extend(partial(_get_members, node), known)
         return None
 
 
-async def _read(node: Node, known: _Update) -> _Update:
+async def _get_members(node: Node, behind: int) -> ledger_pb2.GetMembersResponse:
+    request = ledger_pb2.GetMembersRequest(behind=behind).SerializeToString()
+    return await node.ask(GET_MEMBERS, request, None, limits.MEMBERS_TIMEOUT_S)
+
+
+async def _extend(fetch: _Fetch, known: _Update) -> _Update:
+    """Fetches a valid history that contains `known`, or raises ProofError."""
+    with suppress(ProofError):
+        return await _read(fetch, known)
+    # An earlier source may have omitted a CA change, so start again from the genesis.
+    genesis = known.history.genesis
+    whole = await _read(fetch, _Update(MembersFile(genesis), History.from_genesis(genesis)))
+    if not whole.history.continues(known.history):
+        raise ProofError("the membership history lacks a known change")
+    return whole
+
+
+async def _read(fetch: _Fetch, known: _Update) -> _Update:
     """Fetches the membership changes after `known`, or raises ProofError if invalid."""
     file, history = known.file, known.history
     while True:
-        request = ledger_pb2.GetMembersRequest(behind=len(file.steps)).SerializeToString()
-        answer = await node.ask(GET_MEMBERS, request, None, limits.MEMBERS_TIMEOUT_S)
+        answer = await fetch(len(file.steps))
         steps = tuple(map(SignedReceipt.parse, answer.steps))
         history = history.extended(steps)
         # entries longer than a proposal allows are dropped as malicious

@@ -5,6 +5,7 @@ After a membership change, the client caches a members file next to the profile
 """
 
 import hashlib
+import math
 import re
 import ssl
 from pathlib import Path
@@ -15,6 +16,7 @@ from tallystick.texts.text_files import locked, read_text, write_text
 from tallystick_ledger.errors import ProofError
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.members_file import History, MembersFile, file_name
+from tallystick_ledger.records import Authority, AuthorityOperation
 
 _PEM: Final = re.compile("-----BEGIN CERTIFICATE-----.+?-----END CERTIFICATE-----", re.DOTALL)
 GET_ONE: Final = (
@@ -94,9 +96,30 @@ def authorities(tls: bytes, file: MembersFile, history: History) -> bytes:
         history: The file's history, which lists removed CAs. Removals are ignored if they would
             leave none, because gRPC would then trust the system's CAs.
     """
-    given = [ssl.PEM_cert_to_DER_cert(each) for each in _PEM.findall(tls.decode())]
+    given = _certificates(tls)
     known = dict.fromkeys((*given, *file.certificates))
     left = [each for each in known if hashlib.sha256(each).digest() not in history.ended]
     if not left or left == given:
         return tls
     return "".join(map(ssl.DER_cert_to_PEM_cert, left)).encode()
+
+
+def successors(tls: bytes, file: MembersFile, history: History) -> tuple[bytes, ...]:
+    """Returns the file's CA certificates that were added after all of those in `tls`.
+
+    There are none if the history names no CA in `tls`. A history can be cut short, so an earlier CA
+    may have been removed since, perhaps because its key was stolen.
+    """
+    added = {
+        record.certificate_hash: sequence
+        for sequence, _, record in history.steps
+        if isinstance(record, Authority) and record.operation is AuthorityOperation.ADD
+    }
+    trusted = (hashlib.sha256(each).digest() for each in _certificates(tls))
+    newest = max((added[each] for each in trusted if each in added), default=math.inf)
+    named = history.named(file.certificates)
+    return tuple(each for each in named if added[hashlib.sha256(each).digest()] > newest)
+
+
+def _certificates(pem: bytes) -> list[bytes]:
+    return [ssl.PEM_cert_to_DER_cert(each) for each in _PEM.findall(pem.decode())]

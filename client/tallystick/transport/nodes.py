@@ -42,6 +42,7 @@ from tallystick.transport import forks
 from tallystick.transport.direct_connection import DirectConnection, open_link
 from tallystick.transport.grpc_channels import Trust, dial, proxy_advice, proxy_variable
 from tallystick.transport.persistent_stream import PersistentStream, StreamUnavailable
+from tallystick.transport.tls_failures import TlsFailure, tls_failure
 from tallystick_ledger.signing.read_token import METADATA_KEY
 from tallystick_proto.transport import wire
 from tallystick_proto.v1 import ledger_pb2
@@ -132,6 +133,7 @@ class Node:
         credentials: Trust,
         lost: Callable[["Node"], None] = lambda _: None,
         name: str = "",
+        on_unknown_ca: Callable[[str], None] = lambda _: None,
     ) -> None:
         """Creates the channel without connecting.
 
@@ -140,11 +142,13 @@ class Node:
             credentials: The trusted CAs. Direct connections require them as PEM.
             lost: Called when the connection is found to be dead.
             name: See `dial`.
+            on_unknown_ca: Called with the address if the certificate there is from an unknown CA.
         """
         self.address = address
         self._tls = credentials
         self._name = name
         self._lost = lost
+        self._on_unknown_ca = on_unknown_ca
         self.has_connected = False
         self._was_unhelpful = False  # it reported on this channel that it has no lead or quorum
         self._channel = dial(address, credentials, name)
@@ -326,7 +330,7 @@ class Node:
                 fails immediately until gRPC reconnects in the background.
 
         Raises:
-            NotConnected: The connection was refused or timed out.
+            NotConnected: The connection was refused or timed out, or the certificate is invalid.
         """
         channel = self._channel
         state = channel.get_state(try_to_connect=True)
@@ -337,14 +341,23 @@ class Node:
             async with asyncio.timeout(timeout_s):
                 while state is not grpc.ChannelConnectivity.READY:
                     if state in _FAILED_STATES and not patient:
-                        raise self._not_connected("does not accept connections")
+                        raise await self._diagnose("does not accept connections")
                     patient = patient and state in _FAILED_STATES
                     await channel.wait_for_state_change(state)
                     channel = self._channel  # another call may have replaced it
                     state = channel.get_state(try_to_connect=True)
         except TimeoutError:
-            raise self._not_connected("did not accept a connection in time") from None
+            raise await self._diagnose("did not accept a connection in time") from None
         self.has_connected = True
+
+    async def _diagnose(self, otherwise: str) -> NotConnected:
+        """Returns the error for a failed connection, naming any problem with the certificate."""
+        failure = None if self._tls is None else await tls_failure(self._channel)
+        if failure is None:
+            return self._not_connected(otherwise)
+        if failure is TlsFailure.UNKNOWN_CA:
+            self._on_unknown_ca(self.address)
+        return NotConnected(f"{self.address} {failure.problem}", failure.advice)
 
     def _not_connected(self, what: str) -> NotConnected:
         return NotConnected(f"{self.address} {what}", proxy_advice(self.address))
@@ -375,6 +388,7 @@ class NodePool:
             response, because a malicious node could invent others.
         is_lone: Whether there is only one such node, so that nothing can be confirmed.
         has_news: Whether a leader hint named an unknown node, which may have just joined.
+        on_unknown_ca: See `Node`. Set it before the first connection.
     """
 
     def __init__(self, endpoints: Sequence[str], tls: bytes | None) -> None:
@@ -407,7 +421,13 @@ class NodePool:
         self.is_lone = len(self.witnesses) == 1
         self._target = 0
         self.has_news = False
+        self.on_unknown_ca: Callable[[str], None] = lambda _: None
         self.loop: asyncio.AbstractEventLoop | None = None  # of the current or last channels
+
+    @property
+    def tls(self) -> bytes | None:
+        """The trusted CA certificates as PEM, or None without TLS."""
+        return self._tls
 
     @property
     def addresses(self) -> tuple[str, ...]:
@@ -427,7 +447,7 @@ class NodePool:
             self.loop = asyncio.get_running_loop()
             forks.watch(self)
             name = self._names.get(address, "")
-            node = Node(address, self._tls, self._connection_lost, name)
+            node = Node(address, self._tls, self._connection_lost, name, self.on_unknown_ca)
             self._nodes[address] = node
         return node
 

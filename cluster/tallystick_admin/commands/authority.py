@@ -5,6 +5,7 @@ second CA, `renew` reissues the nodes' certificates with it, and `end` removes t
 step can be repeated for nodes that were unreachable.
 """
 
+import math
 import time
 from collections.abc import Callable
 from pathlib import Path
@@ -19,6 +20,7 @@ from tallystick.cli.support.options import Options, once_signed
 from tallystick.cli.support.output import CommandFailed, Table
 from tallystick.cli.support.session import Session
 from tallystick.errors import ConfigurationError, RecordRefused
+from tallystick.limits import MEMBERS_EVERY_S
 from tallystick.profile import load_profile
 from tallystick.texts.text_files import write_text
 from tallystick_admin.certificates import Nodes, authorities_in
@@ -28,7 +30,8 @@ from tallystick_cluster.errors import ClusterError
 from tallystick_cluster.layout import AUTHORITY_DIRECTORY
 from tallystick_ledger.codes import Code
 from tallystick_ledger.governance.membership import Member
-from tallystick_ledger.records import Authority, AuthorityOperation
+from tallystick_ledger.records import Authority, AuthorityOperation, decode
+from tallystick_ledger.zones import SECOND_NS
 from tallystick_node.peers.certificates import is_issued_by
 
 app = typer.Typer(
@@ -52,6 +55,7 @@ def renew(
     with command_errors(), options.session() as opened:
         authority = pki.read_ca(directory or opened.directory / AUTHORITY_DIRECTORY)
         nodes = _nodes(options, opened)
+        _warn_if_recent(opened, authorities_in(authority.certificate_pem))
         # Send the CA to all nodes first: a node rejects certificates from an unknown CA.
         _require_all(_each(nodes, lambda member: nodes.offer(member, [authority.certificate_pem])))
 
@@ -95,6 +99,11 @@ def add(
         certificate = new.public_bytes(Encoding.PEM)
         done = _each(nodes, lambda member: nodes.offer(member, [certificate]))
     _report(options, done, "trusted", f"{directory} is trusted beside the present authority")
+    typer.echo(
+        f"Wait at least {MEMBERS_EVERY_S / 60:.0f} minutes before `tallystick authority renew`, so "
+        "that running clients learn of the new CA.",
+        err=True,
+    )
 
 
 @app.command()
@@ -124,12 +133,30 @@ def end(
                 )
 
         _require_all(_each(nodes, look))
+        _warn_if_recent(opened, left)
         missing = _order(opened, AuthorityOperation.END, ended)
         if not missing:
             _write(path, left)
     options.report(
         {"missing_signatures": missing}, once_signed(missing, "The authority has ended.")
     )
+
+
+def _warn_if_recent(opened: Session, authorities: list[x509.Certificate]) -> None:
+    """Warns if all of these CAs were added too recently for running clients to know them."""
+    steps = opened.client.proofs.members().steps
+    # The first step only names the original CA, which clients have from the start.
+    changes = [step for step in steps if isinstance(decode(step.record), Authority)][1:]
+    added_ns = {decode(step.record): step.timestamp_ns for step in changes}
+    records = (Authority(AuthorityOperation.ADD, each.fingerprint(SHA256())) for each in authorities)
+    age_s = (time.time_ns() - min(added_ns.get(each, 0) for each in records)) / SECOND_NS
+    if age_s < MEMBERS_EVERY_S:
+        typer.echo(
+            "Warning: The new CA was added so recently that running clients may need another "
+            f"{math.ceil((MEMBERS_EVERY_S - age_s) / 60)} min to learn of it. Those that miss it "
+            "need the new ca.pem if they use SDK 0.3 or older, an HTTP proxy, or no genesis file.",
+            err=True,
+        )
 
 
 def _order(opened: Session, operation: AuthorityOperation, about: x509.Certificate) -> int:

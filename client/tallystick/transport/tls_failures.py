@@ -1,0 +1,64 @@
+"""Finds out whether a gRPC channel failed because of the node's certificate, and why.
+
+A channel's state does not say why it failed. A call on it fails locally, though, with the last
+connection error as text. Source: gRPC's ssl_transport_security.cc and ssl_utils.cc.
+"""
+
+import re
+from enum import Enum
+from typing import Final
+
+import grpc
+import grpc.aio
+
+from tallystick import limits
+from tallystick_proto.transport import wire
+
+
+class TlsFailure(Enum):
+    """A reason to reject a node's certificate, with advice."""
+
+    EXPIRED = (
+        "has a TLS certificate that has expired, or whose CA has",
+        "Check this machine's clock, or ask the node's operator to renew the certificate.",
+    )
+    NOT_YET_VALID = (
+        "has a TLS certificate that is not valid yet",
+        "Check this machine's clock.",
+    )
+    WRONG_NAME = (
+        "has a TLS certificate for another host name",
+        "Use a host name from the certificate, or ask the node's operator to add this one with "
+        "`tallystick node renew --host`.",
+    )
+    UNKNOWN_CA = (
+        "has a TLS certificate from an unknown CA",
+        "Check that the address belongs to this ledger, and get its current ca.pem.",
+    )
+
+    def __init__(self, problem: str, advice: str) -> None:
+        self.problem = problem
+        self.advice = advice
+
+
+# The first match wins.
+_PATTERNS: Final = (
+    ("certificate has expired", TlsFailure.EXPIRED),
+    ("certificate is not yet valid", TlsFailure.NOT_YET_VALID),
+    ("is not in peer certificate|hostname verification", TlsFailure.WRONG_NAME),
+    ("CERTIFICATE_VERIFY_FAILED", TlsFailure.UNKNOWN_CA),
+)
+
+
+async def tls_failure(channel: grpc.aio.Channel) -> TlsFailure | None:
+    """Returns why the channel rejected the node's certificate, or None if it did not."""
+    if channel.get_state() is not grpc.ChannelConnectivity.TRANSIENT_FAILURE:
+        return None
+    call: grpc.aio.UnaryUnaryMultiCallable[bytes, bytes]
+    call = channel.unary_unary(f"/{wire.SERVICE}/GetStatus")
+    try:
+        await call(b"", timeout=limits.QUICK_CONNECT_S)
+    except grpc.aio.AioRpcError as error:
+        text = error.details() or ""
+        return next((kind for each, kind in _PATTERNS if re.search(each, text, re.I)), None)
+    return None
