@@ -94,12 +94,8 @@ class Charge:
 class Hold:
     """The hold of one call. `settle` must be called exactly once.
 
-    Attributes:
-        id: Its id on the ledger.
-        payer: Who pays.
-        amount: How much it holds, in minor units.
-        renew_at: When to extend its lifetime, in loop time.
-        serve_until: When to stop serving if that has failed, in loop time.
+    `amount` is in minor units. In loop time, `renew_at` is when to extend its lifetime, and
+    `serve_until` when to stop serving if that has failed.
     """
 
     def __init__(
@@ -182,11 +178,7 @@ class Hold:
 
 
 class Holds:
-    """The holds of one gateway.
-
-    Attributes:
-        uncharged: How many calls the ledger refused to charge.
-    """
+    """The holds of one gateway. `uncharged` counts the calls that the ledger refused to charge."""
 
     def __init__(
         self, client: AsyncClient, account: AccountId, journal: Journal, queue: WaitQueue
@@ -208,7 +200,6 @@ class Holds:
 
     @property
     def is_unreachable(self) -> bool:
-        """Whether the ledger is known not to answer."""
         return not self._reachable.is_set()
 
     @property
@@ -293,7 +284,7 @@ class Holds:
         self._check_admission(payment.signer)  # not the principal, which is only a claim yet
         hold_id, reserve = payment.hold, payment.reserve
         if hold_id in self._submitting or hold_id in self.journal.open_holds:
-            raise PaymentRefused("This payment is in use.")
+            raise PaymentRefused("This payment is already being used by another request.")
         self._submitting.add(hold_id)
         try:
             receipt = await self._submit(payment)
@@ -326,9 +317,9 @@ class Holds:
         receipt.require_ok()
         (row,) = await self.client.holds.get([payment.hold], deadline_s=deadline_s)
         if row is None or row.created_at_ns != receipt.timestamp_ns:
-            raise PaymentRefused("The payment names another principal than its signer's.")
+            raise PaymentRefused("The payment's principal does not match its signing key.")
         if not row.is_open:
-            raise PaymentRefused("This payment was used before.")
+            raise PaymentRefused("This payment was already used. Send a new payment.")
         return receipt
 
     async def _release_payment(self, payment: X402Payment) -> None:
@@ -379,7 +370,6 @@ class Holds:
         return task.result() if done else None
 
     def count_uncharged(self, hold: HoldId, error: Exception) -> None:
-        """Logs and counts a call that cannot be charged."""
         self.uncharged += 1
         _LOG.error("The hold %s was not charged: %s", hold.hex(), error)
 
@@ -398,8 +388,8 @@ class Holds:
         orphans = {row.hold: OpenHold() for row in rows if row.hold not in journaled}
         if orphans and self.journal.is_new and not release_orphans:
             raise ConfigurationError(
-                f"There is no journal, but {len(orphans)} holds are open on the account. They "
-                "may be another gateway's, or this gateway's disk was wiped.",
+                f"The gateway's journal is missing, but its account has {len(orphans)} open holds. "
+                "They may be another gateway's, or this gateway's disk was wiped.",
                 advice="Give each gateway its own account. If this is the only one, start it with "
                 "--release, which makes the calls under these holds free.",
             )
@@ -442,10 +432,7 @@ class Holds:
     ) -> Receipt | None:
         """Ends a hold, however many attempts that takes. Returns the receipt of the capture.
 
-        Args:
-            hold: The hold.
-            capture: Charges it; None to release it.
-            until_ns: Until when the ledger may still create it.
+        A `capture` of None releases it. The ledger may still create the hold until `until_ns`.
         """
         pause_s, receipt = limits.FIRST_PAUSE_S, None
         while True:
