@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import time
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -106,9 +107,10 @@ def test_a_running_client_survives_a_hasty_rotation(changeable: Nodes) -> None:
         layout.endpoints, layout.genesis, tls=layout.ca_pem, signer=layout.operator_key
     ) as client:
         client.principals.register(SigningKey(b"1" * 32))
-        assert "Warning" not in warnings("renew")
         assert "Wait at least 10 minutes" in warnings("add", new)
         assert "Warning" not in warnings("renew"), "clients know the first CA"
+        renewed_s = time.time()
+        until(lambda: time.time() > renewed_s + 1, "a new certificate would expire later")
         assert "Warning: The new CA" in warnings("renew", new)
         assert "Warning: The new CA" in warnings("end", old / pki.CA_CERTIFICATE_FILE)
         nodes.stop()

@@ -4,7 +4,6 @@ A channel's state does not say why it failed. A call on it fails locally, though
 connection error as text. Source: gRPC's ssl_transport_security.cc and ssl_utils.cc.
 """
 
-import re
 from enum import Enum
 from typing import Final
 
@@ -28,8 +27,7 @@ class TlsFailure(Enum):
     )
     WRONG_NAME = (
         "has a TLS certificate for another host name",
-        "Use a host name from the certificate, or ask the node's operator to add this one with "
-        "`tallystick node renew --host`.",
+        "Use a name from the certificate, or have this one added: `tallystick node renew --host`.",
     )
     UNKNOWN_CA = (
         "has a TLS certificate from an unknown CA",
@@ -45,8 +43,9 @@ class TlsFailure(Enum):
 _PATTERNS: Final = (
     ("certificate has expired", TlsFailure.EXPIRED),
     ("certificate is not yet valid", TlsFailure.NOT_YET_VALID),
-    ("is not in peer certificate|hostname verification", TlsFailure.WRONG_NAME),
-    ("CERTIFICATE_VERIFY_FAILED", TlsFailure.UNKNOWN_CA),
+    ("is not in peer certificate", TlsFailure.WRONG_NAME),
+    ("hostname verification", TlsFailure.WRONG_NAME),
+    ("certificate_verify_failed", TlsFailure.UNKNOWN_CA),
 )
 
 
@@ -59,6 +58,6 @@ async def tls_failure(channel: grpc.aio.Channel) -> TlsFailure | None:
     try:
         await call(b"", timeout=limits.QUICK_CONNECT_S)
     except grpc.aio.AioRpcError as error:
-        text = error.details() or ""
-        return next((kind for each, kind in _PATTERNS if re.search(each, text, re.I)), None)
+        text = (error.details() or "").lower()
+        return next((kind for each, kind in _PATTERNS if each in text), None)
     return None

@@ -148,7 +148,9 @@ def _warn_if_recent(opened: Session, authorities: list[x509.Certificate]) -> Non
     # The first step only names the original CA, which clients have from the start.
     changes = [step for step in steps if isinstance(decode(step.record), Authority)][1:]
     added_ns = {decode(step.record): step.timestamp_ns for step in changes}
-    records = (Authority(AuthorityOperation.ADD, each.fingerprint(SHA256())) for each in authorities)
+    records = (
+        Authority(AuthorityOperation.ADD, each.fingerprint(SHA256())) for each in authorities
+    )
     age_s = (time.time_ns() - min(added_ns.get(each, 0) for each in records)) / SECOND_NS
     if age_s < MEMBERS_EVERY_S:
         typer.echo(
