@@ -9,6 +9,11 @@ target changes only on evidence about the current one:
     NOT_LEADER without, UNAVAILABLE the next in the list (round robin)
     no connection, RPC failed       the next in the list
 
+A hint may be useless to this client, for example behind NAT. If it fails, the round robin resumes
+after the node that gave it, so every endpoint gets its turn. An address may also be a load
+balancer's, so it gets a new connection for its next turn if its node could not help. The exception
+is an address that confirms rejections: reconnecting would steer all of those to the same node.
+
 When a node dies, several operations fail together. Each reports *which* node it used, so only the
 first report moves the target.
 
@@ -37,6 +42,7 @@ from tallystick.transport import fork_safety
 from tallystick.transport.direct_connection import DirectConnection, open_link
 from tallystick.transport.grpc_channels import Trust, dial, proxy_advice, proxy_variable
 from tallystick.transport.persistent_stream import PersistentStream, StreamUnavailable
+from tallystick.transport.tls_failures import TlsFailure, tls_failure
 from tallystick_ledger.signing.read_token import METADATA_KEY
 from tallystick_proto.transport import wire
 from tallystick_proto.v1 import ledger_pb2
@@ -112,6 +118,9 @@ class Node:
 
     Use it only from the event loop that first uses it. A call in progress keeps its connection even
     if the channel is replaced.
+
+    Attributes:
+        has_connected: Whether the address has ever accepted a connection.
     """
 
     def __init__(
@@ -120,6 +129,7 @@ class Node:
         credentials: Trust,
         lost: Callable[["Node"], None] = lambda _: None,
         name: str = "",
+        on_unknown_ca: Callable[[str], None] = lambda _: None,
     ) -> None:
         """Creates the channel without connecting.
 
@@ -128,14 +138,19 @@ class Node:
             credentials: The trusted CAs. Direct connections require them as PEM.
             lost: Called when the connection is found to be dead.
             name: See `dial`.
+            on_unknown_ca: Called with the address if the certificate there is from an unknown CA.
         """
         self.address = address
         self._tls = credentials
         self._name = name
         self._lost = lost
+        self._on_unknown_ca = on_unknown_ca
+        self.has_connected = False
+        self._was_unhelpful = False  # it reported on this channel that it has no lead or quorum
         self._channel = dial(address, credentials, name)
         self._line = PersistentStream(self.submit_stream, self._found_links)
         self._link: DirectConnection | None = None
+        self._link_name = ""  # the node name that the direct connection verified, if any
         self._linking: asyncio.Task[None] | None = None
         self._no_links_until_s = -math.inf
         self._waiting = 0  # calls in progress
@@ -173,20 +188,21 @@ class Node:
         line.answered()
         return answer
 
-    def _found_links(self, port: int) -> None:
+    def _found_links(self, port: int, name: str) -> None:
         """Opens a direct connection to the port that the node advertised, if possible."""
         if self._linking is not None and not self._linking.done():
             return
         if asyncio.get_running_loop().time() < self._no_links_until_s:
             return
         if isinstance(self._tls, bytes) and not proxy_variable(self.address):
+            self._link_name = self._name or name
             link = self._keep_link(port, self._tls)
             self._linking = asyncio.get_running_loop().create_task(link)
 
     async def _keep_link(self, port: int, tls: bytes) -> None:
         """Opens a direct connection, and closes it if this task is cancelled."""
         with suppress(OSError, ValueError):  # includes ssl.SSLError and TimeoutError
-            self._link = link = await open_link(self.address, port, tls, self._name)
+            self._link = link = await open_link(self.address, port, tls, self._link_name)
             try:
                 await link.ended.wait()
             finally:
@@ -194,6 +210,18 @@ class Node:
                 if link.is_mute:  # probably another service or a middlebox
                     now_s = asyncio.get_running_loop().time()
                     self._no_links_until_s = now_s + limits.LINK_IDLE_S
+
+    def not_leader(self) -> None:
+        """Records a NOT_LEADER response."""
+        self._was_unhelpful = True
+        if not self._link_name:
+            # It may lead to another node of the same host. No new one opens until it has idled out.
+            self._link = None
+
+    def try_another(self) -> None:
+        """Reconnects if the node could not help, so that a load balancer can pick another."""
+        if self._was_unhelpful and self._channel.get_state() is grpc.ChannelConnectivity.READY:
+            self.open(self._tls)
 
     def let_go(self) -> None:
         """Closes the node's persistent gRPC stream and its direct TLS connection."""
@@ -248,6 +276,7 @@ class Node:
             answer = await call
         except grpc.aio.AioRpcError as error:
             is_silent = _is_silence(error)
+            self._was_unhelpful |= error.code() is grpc.StatusCode.UNAVAILABLE
             raise
         else:
             is_silent = False
@@ -280,6 +309,7 @@ class Node:
         self.let_go()
         self._line = PersistentStream(self.submit_stream, self._found_links)
         self._channel = dial(self.address, tls, self._name)
+        self._was_unhelpful = False
         self._silent_since_s = math.inf
 
     async def connect(self, timeout_s: float, *, patient: bool = False) -> None:
@@ -291,23 +321,34 @@ class Node:
                 fails immediately until gRPC reconnects in the background.
 
         Raises:
-            NotConnected: The connection was refused or timed out.
+            NotConnected: The connection was refused or timed out, or the certificate is invalid.
         """
         channel = self._channel
         state = channel.get_state(try_to_connect=True)
         if state is grpc.ChannelConnectivity.READY:
+            self.has_connected = True
             return
         try:
             async with asyncio.timeout(timeout_s):
                 while state is not grpc.ChannelConnectivity.READY:
                     if state in _FAILED_STATES and not patient:
-                        raise self._not_connected("does not accept connections")
+                        raise await self._diagnose("does not accept connections")
                     patient = patient and state in _FAILED_STATES
                     await channel.wait_for_state_change(state)
                     channel = self._channel  # another call may have replaced it
                     state = channel.get_state(try_to_connect=True)
         except TimeoutError:
-            raise self._not_connected("did not accept a connection in time") from None
+            raise await self._diagnose("did not accept a connection in time") from None
+        self.has_connected = True
+
+    async def _diagnose(self, otherwise: str) -> NotConnected:
+        """Returns the error for a failed connection, naming any problem with the certificate."""
+        failure = None if self._tls is None else await tls_failure(self._channel)
+        if failure is None:
+            return self._not_connected(otherwise)
+        if failure is TlsFailure.UNKNOWN_CA:
+            self._on_unknown_ca(self.address)
+        return NotConnected(f"{self.address} {failure.problem}", failure.advice)
 
     def _not_connected(self, what: str) -> NotConnected:
         return NotConnected(f"{self.address} {what}", proxy_advice(self.address))
@@ -338,6 +379,7 @@ class NodePool:
             response, because a malicious node could invent others.
         is_lone: Whether there is only one such node, so that nothing can be confirmed.
         has_news: Whether a leader hint named an unknown node, which may have just joined.
+        on_unknown_ca: See `Node`. Set it before the first connection.
     """
 
     def __init__(self, endpoints: Sequence[str], tls: bytes | None) -> None:
@@ -360,16 +402,26 @@ class NodePool:
         self._nodes: dict[str, Node] = {}
         self._names: dict[str, str] = {}  # the TLS names expected at learned addresses
         self._former: frozenset[str] = frozenset()  # former endpoints, used only as a fallback
+        self._configured = frozenset(self._addresses)
+        self._unreachable: set[str] = set()  # from hints, and never connected
+        self._referrer = ""  # the address whose hint led to the target
         self.witnesses = tuple(self._addresses)
         self.is_lone = len(self.witnesses) == 1
         self._target = 0
         self.has_news = False
+        self.on_unknown_ca: Callable[[str], None] = lambda _: None
         self.loop: asyncio.AbstractEventLoop | None = None  # of the current or last channels
 
     @property
+    def tls(self) -> bytes | None:
+        """The trusted CA certificates as PEM, or None without TLS."""
+        return self._tls
+
+    @property
     def addresses(self) -> tuple[str, ...]:
-        """The addresses of the nodes, excluding former members."""
-        return tuple(each for each in self._addresses if each not in self._former)
+        """The addresses of the nodes, excluding former members and unreachable hints."""
+        excluded = self._former | self._unreachable
+        return tuple(each for each in self._addresses if each not in excluded)
 
     @property
     def target(self) -> Node:
@@ -383,7 +435,7 @@ class NodePool:
             self.loop = asyncio.get_running_loop()
             fork_safety.watch(self)
             name = self._names.get(address, "")
-            node = Node(address, self._tls, self._connection_lost, name)
+            node = Node(address, self._tls, self._connection_lost, name, self.on_unknown_ca)
             self._nodes[address] = node
         return node
 
@@ -407,6 +459,7 @@ class NodePool:
         target = self._addresses[self._target]
         own = [each for each in self._addresses if each not in places]
         self._former = frozenset(own)
+        self._unreachable.difference_update(places)
         self._names |= {each: name for each, name in places.items() if each not in self._addresses}
         self._addresses = [*places, *own][: limits.MAX_ENDPOINTS]
         is_there = target in self._nodes and target in self._addresses
@@ -445,14 +498,24 @@ class NodePool:
                 node.let_go()
 
     def failed(self, node: Node) -> None:
-        """Handles a failure of `node`: if it is the presumed leader, switches to the next node."""
-        if self._addresses[self._target] == node.address:
-            self._target = (self._target + 1) % len(self._addresses)
+        """Switches to the next node if `node` is the presumed leader."""
+        addresses, address = self._addresses, node.address
+        if addresses[self._target] != address:
+            return
+        is_hint = address not in self._configured and address not in self.witnesses
+        if is_hint and not node.has_connected:
+            self._unreachable.add(address)
+        after = addresses.index(self._referrer if self._referrer in addresses else address) + 1
+        others = (each for each in addresses[after:] + addresses[:after] if each != address)
+        chosen = next((each for each in others if each not in self._unreachable), address)
+        self._target, self._referrer = addresses.index(chosen), ""
+        if chosen in self._nodes and (self.is_lone or chosen not in self.witnesses):
+            self._nodes[chosen].try_another()
 
     def not_leader(self, node: Node, hint: wire.LeaderHint | None) -> bool:
-        """Switches to the leader that a NOT_LEADER response suggests, and returns whether the
-        suggestion was usable.
-        """
+        """Follows a NOT_LEADER response's hint, and returns whether it was usable."""
+        if self._nodes.get(node.address) is node:
+            node.not_leader()
         if hint is None or not _is_address(hint.address) or hint.address == node.address:
             self.failed(node)
             return False
@@ -462,8 +525,10 @@ class NodePool:
                 return False
             self._addresses.append(hint.address)
             self.has_news = True
-        if self._addresses[self._target] in (node.address, hint.address):
+        if self._addresses[self._target] == node.address:
             self._target = self._addresses.index(hint.address)
+            self._referrer = self._referrer or node.address
+            self._unreachable.discard(hint.address)
         return True
 
     async def close(self) -> None:
