@@ -4,7 +4,7 @@ The run first asks the nodes for the log size, which fixes where it stops. It th
 from one node, preferably a follower, one page at a time at a limited rate. Whenever a file is full,
 and at the end, the nodes sign the log at exactly that size, and the file is kept only if it
 matches. If a node fails or returns different data, the next node resumes from the last verified
-point.
+point. The nodes of earlier memberships may be gone, so their signatures come from the members file.
 
 No single node is trusted, and none has to stop. The backup needs an AUDIT key, but no access to the
 nodes' machines or private keys.
@@ -57,7 +57,8 @@ def back_up(
         TallystickError: No node is reachable, or the key may not read the log.
     """
     known = backup.contents.checkpoint
-    needed = writer.membership.majority if quorum is None else quorum
+    client.proofs.members(deadline_s=ANSWER_WITHIN_S)
+    needed = client.node_history.newest.majority if quorum is None else quorum
     endpoints, end = _survey(client, needed)
     restorations, complaints = client.proofs.restorations(quorum=needed), list[str]()
     if restorations != backup.restorations:
@@ -65,6 +66,7 @@ def back_up(
     if (members := client.proofs.members()).steps:
         path = backup.directory / file_name(members.genesis.ledger_id)
         replace_file(path, members.encode().encode())
+        writer.use_proofs(members.steps)
     if writer.tree_size > end:
         _explain(client, known)
     while end:
@@ -73,7 +75,9 @@ def back_up(
                 writer.add(block, row)
                 time.sleep(pace.rest_s(len(block) + len(row)))
                 on_copied(writer.tree_size, end)
-            writer.keep(_signed(client, backup, writer, quorum))
+            # A proof has only a majority's signatures, so an explicit quorum must sign the end.
+            proof = writer.proof if quorum is None or writer.tree_size < end else None
+            writer.keep(proof or _signed(client, backup, writer, quorum))
             if writer.tree_size >= end:
                 return complaints
         except AccessDenied:

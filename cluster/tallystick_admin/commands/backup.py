@@ -13,15 +13,18 @@ from tallystick.cli.support.formatting import counted, moment
 from tallystick.cli.support.options import Options
 from tallystick.cli.support.output import CommandFailed, Report
 from tallystick.errors import AccessDenied, ConfigurationError, LedgerForked, TallystickError
+from tallystick.texts.members_files import read_given
 from tallystick_admin.backup import MIB, back_up
 from tallystick_admin.commands.audit import open_store
 from tallystick_cluster.commands.failures import reason_of
 from tallystick_cluster.commands.progress import progress
 from tallystick_ledger.genesis import Genesis
+from tallystick_ledger.governance.members_file import file_name
 from tallystick_node.backups.files import CONTENTS_FILE, Backup, BackupError
 from tallystick_node.backups.restore import add_log_of
 from tallystick_node.backups.writer import Writer
 from tallystick_node.config import NodeConfig
+from tallystick_node.directory_sync import replace_file
 from tallystick_node.errors import NodeError
 from tallystick_node.launch import processor_count
 from tallystick_node.peers.identity import NodeIdentity
@@ -99,6 +102,7 @@ def _add_from(node: Path, directory: Path) -> Report:
         try:
             with open_store(node) as store, progress("checking the node's log") as advance:
                 last = store.last_index
+                _take_members_file(node, found, writer)
                 add_log_of(
                     store,
                     identity,
@@ -114,6 +118,16 @@ def _add_from(node: Path, directory: Path) -> Report:
     except (NodeError, OSError) as error:
         raise CommandFailed(f"Nothing was added from {node}: {reason_of(error)}.") from error
     return _report(found, found.contents.tree.size - before.tree.size)
+
+
+def _take_members_file(node: Path, found: Backup, writer: Writer) -> None:
+    """Saves and uses the node's members file, unless the backup has a longer one."""
+    name = file_name(found.genesis.ledger_id)
+    paths = [each / name for each in (node, found.directory) if (each / name).exists()]
+    if files := [read_given(path, found.genesis)[0] for path in paths]:
+        longest = max(files, key=lambda each: len(each.steps))
+        replace_file(found.directory / name, longest.encode().encode())
+        writer.use_proofs(longest.steps)
 
 
 def _open(directory: Path, genesis: Genesis) -> Backup:

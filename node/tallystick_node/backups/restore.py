@@ -180,7 +180,8 @@ def add_log_of(
     def keep() -> None:
         tree = (writer.tree.size, writer.tree.root())
         keys, time_ns = (identity.ledger_key, identity.cosigner_key), writer.next_timestamp_ns - 1
-        writer.keep(checkpoints.sign(identity.genesis, identity.member, keys, tree, time_ns))
+        own = checkpoints.sign(identity.genesis, identity.member, keys, tree, time_ns)
+        writer.keep(writer.proof or own)
 
     def add(block: bytes, applied: Applied) -> None:
         if block_header(block).first_sequence < writer.next_sequence:

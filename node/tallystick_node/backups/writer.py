@@ -4,12 +4,16 @@ Each block is validated as it arrives (files.py). `keep` commits the blocks if n
 log at exactly that size. A MEMBERS record may change the membership along the way. As in a members
 file, the previous membership must sign the change, so such a block must be committed before the
 next one is added. Forging a membership therefore requires signatures from the previous one.
+
+Nodes that have left cannot sign any more. Their signatures on each change come from the members
+file (`use_proofs`), and the log between two such changes is committed together with the later one.
 """
 
 import fcntl
 import hashlib
 import os
 import secrets
+from collections.abc import Iterable
 from dataclasses import dataclass, replace
 from typing import IO, TYPE_CHECKING, Final
 
@@ -21,6 +25,8 @@ from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.proofs import checkpoints
 from tallystick_ledger.proofs.merkle import Frontier
 from tallystick_ledger.proofs.notes import Note
+from tallystick_ledger.proofs.receipts import SignedReceipt
+from tallystick_ledger.records import Members, decode
 from tallystick_node.backups.files import (
     CONTENTS_FILE,
     PART_BYTES,
@@ -84,6 +90,7 @@ class Writer:
             os.close(self._lock)
             raise BackupError("another process is writing to this backup") from error
         self._new = backup.contents
+        self._proofs: dict[int, Note] = {}
         self._tail: _Tail | None = None
         try:
             self.drop()
@@ -118,8 +125,28 @@ class Writer:
 
     @property
     def is_full(self) -> bool:
-        """Whether a checkpoint is due: the file is full or the membership has changed."""
-        return self._is_long or self._new.signers < len(self._new.members)
+        """Whether a checkpoint is due.
+
+        It is after a membership change, and when a file is full and no proved change follows.
+        """
+        return self._has_changed or (self._is_long and self.tree_size > max([0, *self._proofs]))
+
+    @property
+    def proof(self) -> Note | None:
+        """The checkpoint that proves the membership change in the last block, if known."""
+        return self._proofs.get(self.tree_size) if self._has_changed else None
+
+    def use_proofs(self, steps: Iterable[SignedReceipt]) -> None:
+        """Takes the checkpoints of membership changes from a verified members file."""
+        self._proofs = {
+            checkpoints.Checkpoint.parse(step.checkpoint.text).size: step.checkpoint
+            for step in steps
+            if isinstance(decode(step.record), Members)
+        }
+
+    @property
+    def _has_changed(self) -> bool:
+        return self._new.signers < len(self._new.members)
 
     @property
     def _is_long(self) -> bool:
@@ -137,6 +164,9 @@ class Writer:
             ValueError: `row` belongs to a different block.
             OSError: The block cannot be written.
         """
+        if self._tail is not None and self._is_long:
+            self._new = replace(self._new, parts=self._written(self._tail, self._new.parts))
+            self._end_part()
         genesis, before = self._backup.genesis, self._new
         check = check_block(
             block,
@@ -190,7 +220,7 @@ class Writer:
                 f"the log of {tree.size:,} envelopes does not match the checkpoint that nodes "
                 "signed"
             )
-        parts = self._backup.contents.parts
+        parts = self._new.parts
         if self._tail is not None:
             parts = self._written(self._tail, parts)
         self._new = replace(self._new, parts=parts, checkpoint=note.encode())
