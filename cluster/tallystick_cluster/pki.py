@@ -233,23 +233,40 @@ def renew_node_certificate(
 
 
 def replace_certificate(
-    ca: CertificateAuthority, certificate_pem: bytes, raft_id: int, *, now_ns: int
+    ca: CertificateAuthority,
+    certificate_pem: bytes,
+    raft_id: int,
+    *,
+    now_ns: int,
+    names: Sequence[str] | None = None,
 ) -> bytes:
     """Reissues a node's certificate under `ca`, whichever CA signed the old one.
 
-    The caller must already have verified that the key belongs to the node.
+    The caller must already have verified that the key belongs to the node. `names` replaces the
+    host names and IP addresses, or None keeps them, which requires a trusted old certificate.
 
     Raises:
         ValueError: The certificate does not belong to this node.
     """
     old = _load_certificate(certificate_pem)
-    try:
-        names = old.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
-    except x509.ExtensionNotFound as error:
-        raise ValueError("not a node certificate: it has no subject alternative names") from error
+    alternatives = _alternatives_of(old)
     if old.subject != _common_name(node_name(raft_id)):
         raise ValueError(f"the certificate does not belong to node {raft_id}")
-    return _sign_again(ca, old, names, now_ns)
+    if names is not None:
+        alternatives = _alternative_names([node_name(raft_id), *names])
+    return _sign_again(ca, old, alternatives, now_ns)
+
+
+def names_in(certificate_pem: bytes) -> list[str]:
+    """Returns a node certificate's host names and IP addresses, or raises `ValueError`."""
+    return [str(each.value) for each in _alternatives_of(_load_certificate(certificate_pem))]
+
+
+def _alternatives_of(certificate: x509.Certificate) -> x509.SubjectAlternativeName:
+    try:
+        return certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+    except x509.ExtensionNotFound as error:
+        raise ValueError("not a node certificate: it has no subject alternative names") from error
 
 
 def _sign_again(

@@ -225,10 +225,10 @@ def sign(
             raise JoiningError(f"the file is for another ledger, {found.genesis.ledger_id.hex()}")
         found = replace(found, nodes=membership.rows)
         _check(found, fingerprint, membership, rekey)
-        certificate = _certify(
-            found, authority or opened.directory / AUTHORITY_DIRECTORY, authorities
-        )
-        receipt = _order(opened, found, membership)
+        directory = authority or opened.directory / AUTHORITY_DIRECTORY
+        is_listed = _is_listed(found, membership)
+        certificate = _certify(found, directory, authorities, is_listed=is_listed)
+        receipt = None if is_listed else _order(opened, found)
         write_text(file, replace(found, certificate=certificate).text)
     return found, receipt.missing_signatures if receipt else 0
 
@@ -331,7 +331,9 @@ def _check(
             )
 
 
-def _certify(joining: JoinFile, directory: Path, authorities: bytes) -> bytes:
+def _certify(
+    joining: JoinFile, directory: Path, authorities: bytes, *, is_listed: bool = False
+) -> bytes:
     """Returns a CA-signed certificate for the joining node, issuing one if needed."""
     if is_good_certificate(
         joining.certificate, joining.details.keys.transport_identity, authorities
@@ -346,25 +348,22 @@ def _certify(joining: JoinFile, directory: Path, authorities: bytes) -> bytes:
         )
     names = tuple(map(host_of, joining.details.addresses.split(" ")))
     try:
-        return pki.grant_certificate(
-            pki.read_ca(directory),
-            joining.raft_id,
-            joining.certificate,
-            now_ns=time.time_ns(),
-            names=names,
-        )
+        ca, raft_id, asked = pki.read_ca(directory), joining.raft_id, joining.certificate
+        if is_listed:  # the file may have been approved under an earlier CA
+            return pki.replace_certificate(ca, asked, raft_id, now_ns=time.time_ns(), names=names)
+        return pki.grant_certificate(ca, raft_id, asked, now_ns=time.time_ns(), names=names)
     except ValueError as error:
         raise JoiningError(str(error)) from error
 
 
-def _order(opened: Session, joining: JoinFile, membership: Membership) -> Receipt | None:
-    """Submits the membership change, or returns None if it has already taken effect."""
-    known, keys = membership.known.get(joining.raft_id), joining.details.keys
-    if known is not None and keys.transport_identity in {
-        known.transport_identity,
-        known.next_identity,
-    }:
-        return None
+def _is_listed(joining: JoinFile, membership: Membership) -> bool:
+    """Returns whether the file's TLS key is the node's current or next key in the ledger."""
+    known, key = membership.known.get(joining.raft_id), joining.details.keys.transport_identity
+    return known is not None and key in {known.transport_identity, known.next_identity}
+
+
+def _order(opened: Session, joining: JoinFile) -> Receipt:
+    """Submits the membership change."""
     draft = opened.client.draft()
     draft.add_encoded(joining.order)
     receipt = opened.client.submit(draft.seal())

@@ -14,7 +14,6 @@ from typing import Annotated
 import typer
 
 from tallystick.cli.support.output import CommandFailed, Report
-from tallystick.errors import InvalidArgument
 from tallystick.texts.text_files import write_text
 from tallystick_admin.commands.addresses import read_places, settings
 from tallystick_admin.commands.audit import open_store
@@ -22,6 +21,7 @@ from tallystick_admin.commands.join import admit, invite, join, remove
 from tallystick_admin.commands.meet import meet
 from tallystick_admin.commands.recover import approve, recover
 from tallystick_admin.commands.rekey import rekey
+from tallystick_admin.commands.renew import renew
 from tallystick_admin.commands.systemd_unit import unit
 from tallystick_cluster import pki
 from tallystick_cluster.commands.failures import reason_of
@@ -37,7 +37,6 @@ from tallystick_node.config import CONFIG_FILE, NodeConfig
 from tallystick_node.errors import DamagedLogError, NodeError
 from tallystick_node.launch import restart_with_environment
 from tallystick_node.peers.identity import (
-    CERTIFICATE_FILE,
     IDENTITY_DIRECTORY,
     NodeIdentity,
     create_seeds,
@@ -103,54 +102,7 @@ def keys(
         typer.echo(advice_on(kept), err=True)
 
 
-@app.command()
-def renew(
-    nodes: Annotated[
-        list[Path], typer.Argument(help="Node directories, or their identity/node.pem files.")
-    ],
-    authority: Annotated[
-        Path, typer.Option(help="Directory of the cluster's certificate authority.")
-    ],
-    host: Annotated[
-        list[str] | None,
-        typer.Option(
-            help="Host name or IP address to include in the certificate. Repeatable. Default: "
-            "the current ones."
-        ),
-    ] = None,
-    as_json: _Json = False,
-) -> None:
-    """Renew the TLS certificate files of nodes, keeping their keys.
-
-    A running node reloads the new file automatically.
-    """
-    if host and len(nodes) > 1:
-        raise InvalidArgument(
-            "--host cannot be used with multiple nodes.", advice="Renew each node separately."
-        )
-    names = [*pki.DEFAULT_NAMES, *host] if host else None
-    renewed = {}
-    for node in nodes:
-        path = node / IDENTITY_DIRECTORY / CERTIFICATE_FILE if node.is_dir() else node
-        try:
-            ca = pki.read_ca(authority)
-            now_ns = time.time_ns()
-            certificate = pki.renew_node_certificate(
-                ca, path.read_bytes(), now_ns=now_ns, names=names
-            )
-            write_text(path, certificate.decode())
-            if node.is_dir():
-                keep(node)
-        except OSError as error:
-            raise CommandFailed(f"{reason_of(error)}.") from error
-        except ValueError as error:
-            raise CommandFailed(f"Failed to renew {path}: {error}.") from error
-        renewed[str(path)] = pki.expires_on(certificate).isoformat()
-    Report(
-        {"certificates": [{"file": path, "expires": day} for path, day in renewed.items()]},
-        f"Renewed: {len(renewed)}. Running nodes use the new files by themselves.",
-        [(path, f"valid until {day}") for path, day in renewed.items()],
-    ).print(as_json=as_json)
+app.command()(renew)
 
 
 @app.command()

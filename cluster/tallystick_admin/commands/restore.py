@@ -24,6 +24,7 @@ from tallystick.profile import find_key
 from tallystick.texts.members_files import find_history
 from tallystick_admin.commands.audit import read_signed, roots_of
 from tallystick_admin.commands.backup import facts_of
+from tallystick_admin.saved_keys import LedgerKeys
 from tallystick_cluster.commands.failures import reason_of
 from tallystick_cluster.commands.progress import progress
 from tallystick_ledger.errors import LedgerError
@@ -42,12 +43,21 @@ from tallystick_node.backups.files import Backup
 from tallystick_node.backups.final_backup import add_all, sign_for_all
 from tallystick_node.backups.gaps import Signed, missing, split_discarded
 from tallystick_node.backups.restore import check_directory, make_node
-from tallystick_node.config import NodeConfig
+from tallystick_node.config import CONFIG_FILE, NodeConfig
 from tallystick_node.errors import NodeError
 from tallystick_node.launch import processor_count
+from tallystick_node.peers.identity import IDENTITY_DIRECTORY
 
 _ANSWER_WITHIN_S: Final = 2.0
 _SECOND_NS: Final = 1_000_000_000
+
+_Kept = Annotated[
+    list[Path] | None,
+    typer.Option(
+        "--keep",
+        help="Key backup, or a directory of key backups, to check against the backup. Repeatable.",
+    ),
+]
 
 app = typer.Typer(help="Verify a backup, or restore the ledger from it.")
 
@@ -103,11 +113,12 @@ def restore(
             "--yes", "-y", help="Skip the confirmation prompt before discarding later records."
         ),
     ] = False,
+    kept: _Kept = None,
 ) -> None:
     """Verify a backup and report missing records, or restore the ledger from it.
 
     Without NODE and --decide, the command only verifies. Exits with code 1 if the backup is
-    invalid.
+    invalid, or if a key backup given with --keep would not restore its node.
     """
     try:
         found = Backup(directory)
@@ -121,6 +132,7 @@ def restore(
         audited = _check(found, trusted, shown)
         lost = missing(found.contents.tree.size, shown)
         data, facts = _survey(found, lost)
+        facts.append(("saved keys", _check_keys(found, kept or ())))
         at_ns = max([time.time_ns(), *((each.at_s + 1) * _SECOND_NS for each in lost)])
         if by_id:
             notes = _decide(found, lambda text: sign_for_all(text, found, by_id, ends), at_ns)
@@ -133,6 +145,8 @@ def restore(
             _require_decided(found, notes, audited)
             _make(found, notes, nodes)
             summary = f"Made {counted(len(nodes), 'node')}. Start them once all nodes are made."
+            data["warnings"] = warnings = _problems(found, nodes)
+            summary += f" But first: {' '.join(warnings)}" if warnings else ""
     except (NodeError, LedgerError, OSError) as error:
         raise CommandFailed(f"{directory}: {reason_of(error)}.") from error
     options.report(data, summary, facts)
@@ -164,6 +178,34 @@ def _check(found: Backup, genesis: Genesis, shown: Sequence[Signed]) -> Audited:
             threads=processor_count(),
             on_block=lambda _: advance(joined.position, total),
         )
+
+
+def _problems(found: Backup, directories: Sequence[Path]) -> list[str]:
+    keys = LedgerKeys.from_backup(found)
+    return [why for each in directories if (why := keys.problem_with(each, found.directory))]
+
+
+def _check_keys(found: Backup, paths: Sequence[Path]) -> str:
+    """Checks key backups and describes the result. Those of former nodes are skipped.
+
+    Raises:
+        CommandFailed: A key backup is missing or would not restore its node.
+    """
+    if not paths:
+        return "not checked: pass them with --keep"
+    gone, copies = found.contents.membership(found.genesis).gone, list[Path]()
+    for path in paths:
+        within = [each.parent for each in sorted(path.glob(f"*/{IDENTITY_DIRECTORY}"))]
+        current = [
+            each
+            for each in within
+            if not (each / CONFIG_FILE).exists() or NodeConfig.load(each).raft_id not in gone
+        ]
+        copies += current or [path]
+    if problems := _problems(found, copies):
+        raise CommandFailed(f"The backup is valid, but not all saved keys are. {' '.join(problems)}")
+    raft_ids = sorted({NodeConfig.load(each).raft_id for each in copies})
+    return f"valid for {counted(len(raft_ids), 'node')}: {', '.join(map(str, raft_ids))}"
 
 
 def _survey(

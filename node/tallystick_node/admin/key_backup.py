@@ -64,6 +64,21 @@ def keep(directory: Path) -> Path:
     return copy
 
 
+def refresh_certificates(directory: Path) -> None:
+    """Updates the certificates in the key backup, if it is in its place and has the same key.
+
+    A key backup that the operator has moved away is not created again.
+
+    Raises:
+        OSError: A file cannot be read or written.
+    """
+    own, saved = directory / IDENTITY_DIRECTORY, keep_of(directory) / IDENTITY_DIRECTORY
+    key = saved / KEY_FILE
+    if key.exists() and key.read_bytes() == (own / KEY_FILE).read_bytes():
+        for name in (CA_CERTIFICATE_FILE, CERTIFICATE_FILE):
+            replace_file(saved / name, (own / name).read_bytes(), is_private=True)
+
+
 def advice(copy: Path) -> str:
     """Returns the message that advises an operator to store the key backup safely."""
     return (

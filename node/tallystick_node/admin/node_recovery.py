@@ -240,8 +240,10 @@ async def _ask_all(others: Collection[int], request: bytes, ask: Ask) -> dict[in
                 raise RecoveryRefusedError(f"node {raft_id} sent a malformed response") from error
     if silent:
         raise RecoveryRefusedError(
-            f"{'; '.join(silent)}. Recovery requires a response from every other node. If a "
-            f"majority of the nodes is lost, {BACK_UP}"
+            f"{'; '.join(silent)}. Recovery requires a response from every other node. If they "
+            "are running, this node's certificate may be expired or from a replaced CA: run "
+            "`tallystick node renew NODE --authority CA` on the new directory, and try again. If "
+            f"a majority of the nodes is lost, {BACK_UP}"
         )
     if len({each.restorations for each in found.values()}) > 1:
         raise RecoveryRefusedError("the other nodes belong to different restorations of the ledger")

@@ -8,13 +8,15 @@ Anyone may offer a certificate; the sender's identity does not matter. A node ac
    one and expires later.
 
 An operator can thus rotate the CA and renew all certificates without copying files to each machine.
-CAs that operators have retired are removed from the node's file (`drop`).
+CAs that operators have retired are removed from the node's file (`drop`). Each change is also
+written to the key backup, if that is next to the node's directory.
 """
 
 import asyncio
 import threading
 import time
 from collections.abc import Callable, Collection, Iterable, Sequence
+from pathlib import Path
 
 import structlog
 from cryptography import x509
@@ -22,6 +24,7 @@ from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.serialization import Encoding
 
 from tallystick_ledger.governance.members_file import History
+from tallystick_node.admin.key_backup import refresh_certificates
 from tallystick_node.directory_sync import replace_file
 from tallystick_node.limits import MEMBERS_CHECK_S
 from tallystick_node.peers.certificates import (
@@ -103,7 +106,7 @@ class CertificateUpdates:
         is_good = is_good_certificate(pem, key, authorities)
         if not (is_newer and has_begun and is_same and is_good):
             return False
-        replace_file(identity.certificate_path, pem)
+        self._install(identity.certificate_path, pem)
         _log.info("the certificate was renewed", until=str(offered.not_valid_after_utc.date()))
         return True
 
@@ -112,7 +115,14 @@ class CertificateUpdates:
 
     def _write(self, authorities: Iterable[x509.Certificate]) -> None:
         path = self._identity.certificate_path.with_name(CA_CERTIFICATE_FILE)
-        replace_file(path, b"".join(each.public_bytes(Encoding.PEM) for each in authorities))
+        self._install(path, b"".join(each.public_bytes(Encoding.PEM) for each in authorities))
+
+    def _install(self, path: Path, pem: bytes) -> None:
+        replace_file(path, pem)
+        try:
+            refresh_certificates(path.parent.parent)
+        except OSError as error:  # a system service may be restricted to its own directory
+            _log.warning("the key backup has outdated certificates", why=str(error))
 
 
 def _names(certificate: x509.Certificate) -> bytes:

@@ -1,0 +1,117 @@
+"""`tallystick node renew`: renews the TLS certificate files of nodes and key backups."""
+
+import time
+from collections.abc import Callable, Sequence
+from functools import cache, partial
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from tallystick.cli.support.options import Options
+from tallystick.cli.support.output import CommandFailed
+from tallystick.errors import ConfigurationError, ConnectionFailed, InvalidArgument
+from tallystick.texts.text_files import write_text
+from tallystick_admin.commands.join import ledger_of
+from tallystick_admin.saved_keys import LedgerKeys
+from tallystick_cluster import pki
+from tallystick_cluster.commands.failures import command_errors
+from tallystick_cluster.errors import ClusterError
+from tallystick_node.admin.key_backup import keep, keep_of
+from tallystick_node.backups.files import Backup
+from tallystick_node.peers.certificates import is_good_certificate
+from tallystick_node.peers.identity import (
+    CA_CERTIFICATE_FILE,
+    CERTIFICATE_FILE,
+    IDENTITY_DIRECTORY,
+    INCARNATION_FILE,
+)
+
+
+def renew(
+    options: Options,
+    nodes: Annotated[
+        list[Path],
+        typer.Argument(help="Node directories, key backups, or their identity/node.pem files."),
+    ],
+    authority: Annotated[
+        Path, typer.Option(help="Directory of the cluster's certificate authority.")
+    ],
+    host: Annotated[
+        list[str] | None,
+        typer.Option(
+            help="Host name or IP address to include in the certificate. Repeatable. Default: "
+            "the current ones."
+        ),
+    ] = None,
+    backup: Annotated[
+        Path | None,
+        typer.Option(
+            help="Ledger backup in which to look up a key that an earlier CA has certified. "
+            "Default: ask the running ledger."
+        ),
+    ] = None,
+) -> None:
+    """Renew the TLS certificate files of nodes, keeping their keys.
+
+    A running node reloads the new file automatically. A certificate from an earlier CA is renewed
+    only if the ledger lists its key for a node that has not left.
+    """
+    if host and len(nodes) > 1:
+        raise InvalidArgument(
+            "--host cannot be used with multiple nodes.", advice="Renew each node separately."
+        )
+    names = [*pki.DEFAULT_NAMES, *host] if host else None
+    ledger_keys, renewed = cache(partial(_ledger_keys, options, backup)), {}
+    for node in nodes:
+        path = node / IDENTITY_DIRECTORY / CERTIFICATE_FILE if node.is_dir() else node
+        with command_errors():
+            try:
+                certificate = _renew(pki.read_ca(authority), path, names, ledger_keys)
+            except ValueError as error:
+                raise CommandFailed(f"Failed to renew {path}: {error}.") from error
+            # A key backup needs no key backup of its own.
+            if node.is_dir() and ((node / INCARNATION_FILE).exists() or keep_of(node).exists()):
+                keep(node)
+        renewed[str(path)] = pki.expires_on(certificate).isoformat()
+    options.report(
+        {"certificates": [{"file": path, "expires": day} for path, day in renewed.items()]},
+        f"Renewed: {len(renewed)}. Running nodes use the new files by themselves.",
+        [(path, f"valid until {day}") for path, day in renewed.items()],
+    )
+
+
+def _renew(
+    ca: pki.CertificateAuthority,
+    path: Path,
+    names: Sequence[str] | None,
+    ledger_keys: Callable[[], LedgerKeys],
+) -> bytes:
+    """Replaces a certificate file, and after a CA rotation also the `ca.pem` next to it."""
+    old = path.read_bytes()
+    if is_good_certificate(old, pki.transport_identity(old), ca.certificate_pem):
+        certificate = pki.renew_node_certificate(ca, old, now_ns=time.time_ns(), names=names)
+    else:
+        certificate = ledger_keys().certify(ca, old, names)
+        bundle = path.with_name(CA_CERTIFICATE_FILE)
+        before = bundle.read_bytes() if bundle.exists() else b""
+        write_text(bundle, ledger_keys().trusted(before + ca.certificate_pem).decode())
+    write_text(path, certificate.decode())
+    return certificate
+
+
+def _ledger_keys(options: Options, backup: Path | None) -> LedgerKeys:
+    if backup is not None:
+        return LedgerKeys.from_backup(Backup(backup))
+    try:
+        with options.session() as opened:
+            _, _, membership = ledger_of(options, opened)
+            file = opened.client.proofs.members()
+            return LedgerKeys(file, opened.client.node_history, membership)
+    except (ClusterError, ConfigurationError, ConnectionFailed) as error:
+        why = f"{error}." if isinstance(error, ClusterError) else error.details
+        raise CommandFailed(
+            "The certificate was signed by a different certificate authority, so the ledger "
+            f"must confirm its key: {why}",
+            advice="Pass the ledger's profile with --profile, or a ledger backup with --backup.",
+        ) from error
