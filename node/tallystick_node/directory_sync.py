@@ -30,6 +30,11 @@ def replace_file(path: Path, content: bytes, *, is_private: bool = False) -> Non
     sync_directory(path.parent)
 
 
+def is_unused(directory: Path) -> bool:
+    """Returns whether a directory is missing or empty, apart from a new volume's `lost+found`."""
+    return not directory.exists() or all(each.name == "lost+found" for each in directory.iterdir())
+
+
 def sync_directory(directory: Path) -> None:
     """Fsyncs a directory, so that created and renamed files survive a crash.
 

@@ -12,15 +12,22 @@ from tallystick import Client
 from tallystick.cli.support.formatting import counted, moment
 from tallystick.cli.support.options import Options
 from tallystick.cli.support.output import CommandFailed, Report
-from tallystick.errors import AccessDenied, ConfigurationError, LedgerForked, TallystickError
+from tallystick.errors import (
+    AccessDenied,
+    ConfigurationError,
+    InvalidArgument,
+    LedgerForked,
+    TallystickError,
+)
 from tallystick.texts.members_files import read_given
 from tallystick_admin.backup import MIB, back_up
+from tallystick_admin.backup_repair import repair
 from tallystick_admin.commands.audit import open_store
 from tallystick_cluster.commands.failures import reason_of
 from tallystick_cluster.commands.progress import progress
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.members_file import file_name
-from tallystick_node.backups.files import CONTENTS_FILE, Backup, BackupError
+from tallystick_node.backups.files import CONTENTS_FILE, Backup, BackupError, DamagedBackupError
 from tallystick_node.backups.restore import add_log_of
 from tallystick_node.backups.writer import Writer
 from tallystick_node.config import NodeConfig
@@ -59,12 +66,21 @@ def backup(
             min=1, help="Number of nodes that must sign the copied log. Default: a majority."
         ),
     ] = None,
+    repairs: Annotated[
+        bool,
+        typer.Option("--repair", help="First verify all log files, and fetch damaged ones again."),
+    ] = False,
 ) -> None:
     """Copy a running ledger's new log entries into DIRECTORY and verify them.
 
     Requires an AUDIT key, but no access to the nodes' machines. Exits with code 0 if the backup is
     complete up to the reported record, and 1 otherwise.
     """
+    if node is not None and repairs:
+        raise InvalidArgument(
+            "--repair cannot be used with --from.",
+            advice="To replace a damaged backup, use --from with an empty directory.",
+        )
     if node is not None:
         options.print(_add_from(node, directory))
         return
@@ -75,10 +91,14 @@ def backup(
             )
         found = _open(directory, opened.client.genesis)
         before = found.contents
+        if repairs:
+            _repair(opened.client, found, rate)
         try:
             complaints = _copy(opened.client, found, rate, quorum)
         except (AccessDenied, ConfigurationError):
             raise
+        except DamagedBackupError as error:
+            raise CommandFailed(f"The backup is damaged: {error}.") from error
         except LedgerForked as error:
             raise CommandFailed(
                 f"{_whole(found)}, but the ledger's log no longer contains all of it: "
@@ -144,6 +164,15 @@ def _open(directory: Path, genesis: Genesis) -> Backup:
     if found.genesis.ledger_id != genesis.ledger_id:
         raise CommandFailed(f"{directory} is a backup of another ledger.")
     return found
+
+
+def _repair(client: Client, found: Backup, rate: float) -> None:
+    try:
+        repaired = repair(client, found, Throttle(rate * MIB))
+    except (NodeError, OSError) as error:
+        raise CommandFailed(f"Failed to repair the backup: {reason_of(error)}.") from error
+    for name in repaired:
+        typer.echo(f"tallystick: repaired {name}", err=True)
 
 
 def _copy(client: Client, found: Backup, rate: float, quorum: int | None) -> list[str]:

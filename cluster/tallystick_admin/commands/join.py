@@ -43,6 +43,7 @@ from tallystick_ledger.signing.keys import SigningKey
 from tallystick_node.admin.join import FEWEST_DIGITS, JOINING_FILE, VALID_NS, JoinFile
 from tallystick_node.admin.key_backup import advice, keep
 from tallystick_node.config import CONFIG_FILE
+from tallystick_node.directory_sync import is_unused
 from tallystick_node.errors import JoiningError
 from tallystick_node.peers.certificates import is_good_certificate
 from tallystick_node.peers.identity import (
@@ -123,7 +124,7 @@ def join(
                 f"this invitation was already used to join as node {found.raft_id}: ask an "
                 "operator for a new invitation"
             )
-        if directory.exists() and any(directory.iterdir()):
+        if not is_unused(directory):
             raise JoiningError(f"{directory} is not empty: each node needs its own directory")
         answer = _make(found, directory, place)
         kept = keep(directory)

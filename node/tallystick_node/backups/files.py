@@ -22,12 +22,15 @@ hashes.
 
 import hashlib
 import json
+import secrets
 from bisect import bisect_right
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any, Final, Self
+
+from tallystick_core import block_header, check_block
 
 from tallystick_ledger import rules
 from tallystick_ledger.errors import LedgerError
@@ -41,7 +44,8 @@ from tallystick_ledger.proofs.checkpoints import Endorsement
 from tallystick_ledger.proofs.merkle import Frontier
 from tallystick_ledger.proofs.notes import Note
 from tallystick_ledger.records import Members
-from tallystick_node.directory_sync import replace_file
+from tallystick_node.admin.audit import AuditError, FileBlocks
+from tallystick_node.directory_sync import is_unused, replace_file
 from tallystick_node.errors import NodeError
 from tallystick_node.peers.identity import GENESIS_FILE, RESTORED_FILE
 
@@ -61,6 +65,10 @@ _SEED_BYTES: Final = 32
 
 class BackupError(NodeError):
     """A backup is missing, corrupt or cannot be extended."""
+
+
+class DamagedBackupError(BackupError):
+    """A log file of a backup is missing or does not match its checksum."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -200,7 +208,7 @@ class Backup:
             BackupError: The directory is not empty.
             OSError: The backup cannot be written.
         """
-        if directory.exists() and any(directory.iterdir()):
+        if not is_unused(directory):
             raise BackupError(f"{directory} is not empty and does not contain a backup")
         (directory / LOG_DIRECTORY).mkdir(mode=0o700, parents=True, exist_ok=True)
         replace_file(directory / GENESIS_FILE, genesis.encode())
@@ -263,12 +271,54 @@ class Backup:
             on_read: Called with the number of bytes read since the last call.
 
         Raises:
-            BackupError: A file is missing or was modified.
+            DamagedBackupError: A file is missing or was modified.
         """
         for part in self.contents.parts:
+            self.verify(part, on_read)
+
+    def verify(self, part: Part, on_read: Callable[[int], None] = lambda _: None) -> "_Hash":
+        """Verifies one log file against its checksum, and returns its hash object.
+
+        Raises:
+            DamagedBackupError: The file is missing or was modified.
+        """
+        try:
             found = hash_of(self.directory / part.name, part.size_bytes, on_read)
-            if found.hexdigest() != part.sha256:
-                raise BackupError(f"{part.name} is corrupt: checksum mismatch")
+        except BackupError as error:
+            why = str(error)
+        else:
+            if found.hexdigest() == part.sha256:
+                return found
+            why = f"{part.name} is corrupt: checksum mismatch"
+        raise DamagedBackupError(
+            f"{why}. The damage starts {self._damage_in(part)}. Run `tallystick backup "
+            f"{self.directory} --repair` to fetch the file again"
+        )
+
+    def _damage_in(self, part: Part) -> str:
+        """Describes the position of the first invalid block in a damaged file."""
+        genesis, sequence, timestamp_ns, left = self.genesis, part.first_sequence, 0, part.size_bytes
+        path = self.directory / part.name
+        with suppress(OSError, AuditError, ValueError), path.open("rb") as file:
+            for block in FileBlocks(file):
+                check = check_block(
+                    block,
+                    ledger_id=genesis.ledger_id,
+                    max_lifetime_ns=genesis.max_lifetime_ns,
+                    next_sequence=sequence,
+                    min_timestamp_ns=timestamp_ns,
+                    rules_version=block_header(block).rules_version,
+                    operators=genesis.operators,
+                    operator_quorum=genesis.operator_quorum,
+                    seed=secrets.token_bytes(_SEED_BYTES),
+                )
+                if check.code:
+                    break
+                sequence, timestamp_ns = check.next_sequence, check.min_next_timestamp_ns
+                left -= len(block)
+                if left <= 0:  # no signature covers the changed bytes, such as a block's time
+                    return f"at or after record {part.first_sequence:,}"
+        return f"at record {sequence:,}"
 
     @contextmanager
     def log(self) -> Iterator["JoinedFiles"]:

@@ -63,6 +63,21 @@ class _Tail:
     is_known: bool = False
 
 
+def lock(backup: Backup) -> int:
+    """Locks a backup for writing until the returned descriptor is closed.
+
+    Raises:
+        BackupError: Another process holds the lock.
+    """
+    descriptor = os.open(backup.directory, os.O_RDONLY)
+    try:
+        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except BlockingIOError as error:
+        os.close(descriptor)
+        raise BackupError("another process is writing to this backup") from error
+    return descriptor
+
+
 class Writer:
     """Appends blocks to a backup and commits them with a signed checkpoint.
 
@@ -83,12 +98,7 @@ class Writer:
         self._backup = backup
         self._threads = threads
         self._part_bytes = part_bytes
-        self._lock = os.open(backup.directory, os.O_RDONLY)
-        try:
-            fcntl.flock(self._lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError as error:
-            os.close(self._lock)
-            raise BackupError("another process is writing to this backup") from error
+        self._lock = lock(backup)
         self._new = backup.contents
         self._proofs: dict[int, Note] = {}
         self._tail: _Tail | None = None
@@ -243,11 +253,8 @@ class Writer:
         if not contents.parts or contents.parts[-1].size_bytes >= self._part_bytes:
             return
         last = contents.parts[-1]
-        path = self._backup.directory / last.name
-        hashed = hash_of(path, last.size_bytes)
-        if hashed.hexdigest() != last.sha256:
-            raise BackupError(f"{last.name} is corrupt: checksum mismatch")
-        file = path.open("r+b")
+        hashed = self._backup.verify(last)
+        file = (self._backup.directory / last.name).open("r+b")
         file.truncate(last.size_bytes)
         file.seek(last.size_bytes)
         self._tail = _Tail(last.first_sequence, file, hashed, last.size_bytes, is_known=True)
