@@ -14,6 +14,7 @@ import time
 from collections.abc import Callable
 from contextlib import AbstractContextManager
 from dataclasses import replace
+from pathlib import Path
 from typing import Final
 
 from tallystick import Client
@@ -40,13 +41,16 @@ from tallystick_cluster.manage import (
     log_tail,
     process_of,
     start_node,
+    stop_nodes,
 )
 from tallystick_cluster.node_status import POLL_S
 from tallystick_ledger.genesis import Genesis
+from tallystick_ledger.governance.members_file import file_name
 from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.records import Node, NodeDetails, NodeOperation, NodeRole
 from tallystick_ledger.signing.keys import SigningKey
 from tallystick_node.admin.key_backup import keep, keep_of
+from tallystick_node.backups.files import Backup
 from tallystick_node.config import CONFIG_FILE, NodeConfig
 from tallystick_node.peers.identity import (
     CERTIFICATE_FILE,
@@ -57,6 +61,7 @@ from tallystick_node.peers.identity import (
     INCARNATION_FILE,
     LEDGER_SEED_FILE,
     NODES_FILE,
+    RESTORED_FILE,
     initialise,
     transport_identity,
 )
@@ -130,6 +135,42 @@ def remove_node(layout: ClusterLayout, raft_id: int) -> ClusterLayout:
         time.sleep(POLL_S)
     _save(layout, smaller)
     return smaller
+
+
+def follow_restore(layout: ClusterLayout, backup: Backup) -> None:
+    """Resets the cluster's own files to a backup's membership, once all members are restored.
+
+    Nodes that joined after the backup are stopped, and their directories are renamed, because the
+    ledger will assign their Raft IDs again.
+
+    Raises:
+        NodeError, OSError: A file cannot be read or written.
+    """
+    members = backup.contents.membership(backup.genesis).members
+    directories = {raft_id: layout.node_directory(raft_id) for raft_id in members}
+    decision = (backup.directory / RESTORED_FILE).read_bytes()
+    if not all(
+        (each / RESTORED_FILE).exists() and (each / RESTORED_FILE).read_bytes() == decision
+        for each in directories.values()
+    ):
+        return
+    lost = [node.raft_id for node in layout.nodes if node.raft_id not in members]
+    stop_nodes(layout, lost)
+    for node in map(layout.node_directory, lost):
+        for each in filter(Path.exists, (node, keep_of(node))):
+            each.rename(layout.directory / f"discarded-{time.time_ns()}-{each.name}")
+    # The profile's cached members file may prove changes that the ledger has lost.
+    name = file_name(layout.ledger_id)
+    (layout.directory / name).unlink(missing_ok=True)
+    if (backup.directory / name).exists():
+        shutil.copyfile(backup.directory / name, layout.directory / name)
+    _save(layout, replace(layout, nodes=tuple(map(_address_of, directories.values()))))
+
+
+def _address_of(directory: Path) -> NodeAddress:
+    found = NodeConfig.load(directory)
+    metrics = found.listen_metrics or ""
+    return NodeAddress(found.raft_id, found.listen_client, found.listen_peer, metrics)
 
 
 def _alone(layout: ClusterLayout) -> AbstractContextManager[None]:
@@ -210,10 +251,7 @@ def _prepare(layout: ClusterLayout, raft_id: int) -> tuple[ClusterLayout, NodeAd
     directory = layout.node_directory(raft_id)
     others = tuple(node for node in layout.nodes if node.raft_id != raft_id)
     if (directory / CONFIG_FILE).exists():
-        found = NodeConfig.load(directory)
-        address = NodeAddress(
-            raft_id, found.listen_client, found.listen_peer, found.listen_metrics or ""
-        )
+        address = _address_of(directory)
         return replace(layout, nodes=(*others, address)), address
     directory.mkdir(mode=0o700, exist_ok=True)
     (directory / _UNFINISHED_FILE).touch()

@@ -17,6 +17,7 @@ from tallystick_admin.certificates import Nodes
 from tallystick_admin.commands.join import _make
 from tallystick_cluster import pki
 from tallystick_cluster.errors import ClusterError
+from tallystick_node.admin.key_backup import keep, keep_of
 from tallystick_node.clients.certificates_service import CertificatesService
 from tallystick_node.directory_sync import replace_file
 from tallystick_node.peers.certificate_updates import CertificateUpdates
@@ -148,3 +149,16 @@ async def test_hosts_take_turns_with_what_they_bring() -> None:
     request = OfferCertificatesRequest(certificates=[b"one"])
     assert (await service.offer_certificates(request, cast("Any", None), context)).taken == 1
     assert parties == ["ipv4:10.0.0.9"]
+
+
+def test_the_key_backup_follows_unless_it_was_moved(identity: NodeIdentity, now_ns: int) -> None:
+    directory, offers = identity.certificate_path.parents[1], CertificateUpdates(identity)
+    newer, newest = (
+        pki.replace_certificate(AUTHORITY, identity.certificate_pem, 4, now_ns=now_ns + days)
+        for days in (DAY_NS, 2 * DAY_NS)
+    )
+    assert offers.take([der(newer)], ()) == 1
+    assert not keep_of(directory).exists()
+    saved = keep(directory)
+    assert offers.take([der(newest)], ()) == 1
+    assert (saved / "identity" / "node.pem").read_bytes() == newest

@@ -8,6 +8,7 @@ operators sign a restore decision, and rebuild the nodes. The decision is stored
 import sys
 import time
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Annotated, Final
 
@@ -19,6 +20,7 @@ from tallystick.cli.support.genesis_file import read_genesis
 from tallystick.cli.support.options import Options
 from tallystick.cli.support.output import CommandFailed
 from tallystick.errors import ConfigurationError, InvalidArgument, TallystickError
+from tallystick.errors.missing_extras import not_installed
 from tallystick.keys.keyfile import Signer, read_key_file
 from tallystick.profile import find_key
 from tallystick.texts.members_files import find_history
@@ -27,10 +29,10 @@ from tallystick_admin.commands.backup import facts_of
 from tallystick_admin.saved_keys import LedgerKeys
 from tallystick_cluster.commands.failures import reason_of
 from tallystick_cluster.commands.progress import progress
+from tallystick_cluster.layout import ClusterLayout
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance import restore as restoration
-from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.governance.node_recovery import VALID_NS
 from tallystick_ledger.governance.restore import Restoration
 from tallystick_ledger.ids import NO_ID, PrincipalId, PublicKey
@@ -345,14 +347,19 @@ def _operator(
 
 
 def _require_ledger_down(found: Backup, key: SigningKey, profile: Path | None) -> None:
-    """Raises `InvalidArgument` if a majority of the ledger's nodes is still running."""
+    """Raises `InvalidArgument` if a majority of the ledger's current voters is still running."""
+    membership = found.contents.membership(found.genesis)
     try:
         with Client.from_profile(profile, key=Signer(key, PrincipalId(NO_ID))) as client:
-            answering = client.rules(deadline_s=_ANSWER_WITHIN_S).nodes
+            with suppress(TallystickError):  # the membership may have changed since the backup
+                client.proofs.members(deadline_s=_ANSWER_WITHIN_S)
+                membership = max(membership, client.node_history.newest, key=lambda e: e.number)
+            nodes = client.rules(deadline_s=_ANSWER_WITHIN_S).nodes
             is_it = client.ledger_id == found.genesis.ledger_id
     except TallystickError:
         return  # no profile, or no node is reachable
-    if is_it and len(answering) >= Membership.from_genesis(found.genesis).majority:
+    answering = {each.raft_id for each in nodes} - membership.learners - membership.gone.keys()
+    if is_it and len(answering) >= membership.majority:
         raise InvalidArgument(
             f"Cannot restore a running ledger: {counted(len(answering), 'node')} responded.",
             advice="To recover individual nodes, use `tallystick node recover`. To test a "
@@ -405,3 +412,12 @@ def _make(found: Backup, notes: Sequence[Note], directories: Sequence[Path]) -> 
 
         for directory, raft_id in zip(directories, raft_ids, strict=True):
             make_node(directory, found, raft_id, notes, on_written)
+    layout = ClusterLayout.around(directories[0])
+    if layout is not None and layout.ledger_id == found.genesis.ledger_id:
+        try:
+            from tallystick_cluster.membership import (  # noqa: PLC0415 - of another extra
+                follow_restore,
+            )
+        except ModuleNotFoundError as error:
+            raise not_installed("A cluster on this machine", error, "cluster") from error
+        follow_restore(layout, found)

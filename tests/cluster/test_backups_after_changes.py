@@ -1,0 +1,122 @@
+"""Backups and saved keys still work after membership changes and a CA rotation."""
+
+import json
+import shutil
+from pathlib import Path
+
+import pytest
+from tests.cluster.nodes import Nodes, until
+from typer.testing import CliRunner
+
+from tallystick.cli import app
+from tallystick.profile import write_profile
+from tallystick_cluster import pki
+from tallystick_cluster.layout import ClusterLayout
+from tallystick_cluster.manage import kill_node, stop_nodes
+from tallystick_node.admin.key_backup import keep, keep_of
+from tallystick_node.backups.files import Backup
+
+pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
+
+
+@pytest.fixture
+def home(changeable: Nodes, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """The directory of a running cluster with an auditor and key backups."""
+    directory = changeable.layout.directory
+    monkeypatch.setenv("TALLYSTICK_PROFILE", str(directory))
+    monkeypatch.setenv("TALLYSTICK_CLUSTER", str(directory))
+    profile = directory / "tallystick.toml"
+    if not profile.exists():
+        endpoints = tuple(changeable.layout.endpoints)
+        write_profile(profile, endpoints=endpoints, key="keys/operator.key")
+    for raft_id in changeable.raft_ids:
+        keep(changeable.directory(raft_id))
+    run("key", "add", "auditor", "--scope", "audit")
+    return directory
+
+
+def run(*words: object) -> str:
+    done = CliRunner().invoke(app, [*map(str, words)])
+    assert done.exit_code == 0, (done.output, done.exception)
+    return done.stdout
+
+
+def refused(*words: object) -> str:
+    done = CliRunner().invoke(app, [*map(str, words)])
+    assert done.exit_code != 0, done.output
+    return str(done.exception)
+
+
+def lose(home: Path, *raft_ids: int) -> list[Path]:
+    stop_nodes(ClusterLayout.open(home), raft_ids)
+    directories = [home / f"node-{each}" for each in raft_ids]
+    for each in directories:
+        shutil.rmtree(each)
+    return directories
+
+
+def test_a_backup_is_made_and_restored_after_all_founders_left(home: Path, tmp_path: Path) -> None:
+    paused, new, offline = (tmp_path / name for name in ("paused", "new", "offline"))
+    run("backup", paused, "-k", "auditor")
+    for raft_id in (1, 2, 3):
+        run("cluster", "replace", "--node", raft_id)
+    run("principal", "new", "alice")
+    for each in (paused, new):
+        run("backup", each, "-k", "auditor")
+    assert "valid for 3 nodes: 4, 5, 6" in run("restore", paused, "--keep", home / "keep")
+    assert "not a member" in refused("restore", new, "--keep", home / "keep" / "node-1")
+    run("cluster", "down")
+    run("backup", offline, "--from", home / "node-6")
+    assert Backup(offline).contents.members == Backup(new).contents.members
+    run("restore", offline, "--decide", "--yes", "-k", "operator", *lose(home, 4, 5, 6))
+    run("cluster", "up")
+    run("principal", "new", "bob")
+
+
+def test_a_cluster_forgets_nodes_that_joined_after_the_backup(home: Path, tmp_path: Path) -> None:
+    backup = tmp_path / "backup"
+    run("backup", backup, "-k", "auditor")
+    run("cluster", "add")
+    decide = ("restore", backup, "--decide", "--yes", "-k", "operator")
+    lost = lose(home, 1)
+    assert "Cannot restore a running ledger" in refused(*decide)
+    lost += lose(home, 2)
+    run(*decide)  # two of four nodes are no majority, though two of the three founders would be
+    run("restore", backup, *lost, *lose(home, 3))
+    assert ClusterLayout.open(home).endpoints[3:] == []
+    run("cluster", "up")
+    assert json.loads(run("cluster", "add", "--json"))["nodes"] == [1, 2, 3, 4]
+
+
+def test_saved_keys_are_usable_after_a_ca_rotation(home: Path, tmp_path: Path) -> None:
+    backup, stick, new = tmp_path / "backup", tmp_path / "stick", tmp_path / "new"
+    shutil.copytree(home / "keep", stick)
+    run("authority", "add", new)
+    run("authority", "renew", new)
+    run("authority", "end", home / "authority" / pki.CA_CERTIFICATE_FILE)
+
+    def is_refreshed() -> bool:
+        run("backup", backup, "-k", "auditor")
+        bundles = {each.read_bytes() for each in home.glob("keep/*/identity/ca.pem")}
+        return bundles == {pki.read_ca(new).certificate_pem}
+
+    until(is_refreshed, "the nodes have updated their key backups")
+    run("backup", backup, "-k", "auditor")
+    run("restore", backup, "--keep", home / "keep")
+    assert "predates a change" in refused("restore", backup, "--keep", stick)
+
+    kill_node(ClusterLayout.open(home), 2)
+    (second,) = lose(home, 2)
+    recover = ("node", "recover", second, "--keep", stick / "node-2")
+    assert "tallystick node renew" in refused(*recover)
+    run("node", "renew", second, "--authority", new)
+    run(*recover)
+
+    lost = lose(home, 1, 2, 3)
+    shutil.rmtree(keep_of(second).parent)
+    stick.rename(home / "keep")
+    made = run("restore", backup, "--decide", "--yes", "-k", "operator", *lost, "--json")
+    assert len(json.loads(made)["warnings"]) == len(lost)
+    run("node", "renew", *lost, "--authority", new, "--backup", backup)
+    run("cluster", "up")
+    run("principal", "new", "alice")
