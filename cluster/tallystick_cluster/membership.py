@@ -160,10 +160,7 @@ def follow_restore(layout: ClusterLayout, backup: Backup) -> None:
         for each in filter(Path.exists, (node, keep_of(node))):
             each.rename(layout.directory / f"discarded-{time.time_ns()}-{each.name}")
     # The profile's cached members file may prove changes that the ledger has lost.
-    name = file_name(layout.ledger_id)
-    (layout.directory / name).unlink(missing_ok=True)
-    if (backup.directory / name).exists():
-        shutil.copyfile(backup.directory / name, layout.directory / name)
+    (layout.directory / file_name(layout.ledger_id)).unlink(missing_ok=True)
     _save(layout, replace(layout, nodes=tuple(map(_address_of, directories.values()))))
 
 

@@ -243,3 +243,13 @@ def test_one_node_does_not_say_who_the_others_are(monkeypatch: pytest.MonkeyPatc
         agreed_membership.agreed_membership(GENESIS, b"", ())
     del told[0]  # a single known node has to be trusted
     assert agreed_membership.agreed_membership(GENESIS, b"", ()).rows == MEMBERSHIP.table
+
+
+def test_a_listed_key_is_certified_again_by_a_new_ca(answer: JoinFile, authority: Path) -> None:
+    old = pki.make_ca(now_ns=NOW_NS)
+    granted = pki.grant_certificate(old, 4, answer.certificate, now_ns=NOW_NS, names=())
+    approved, trusted = replace(answer, certificate=granted), AUTHORITY.certificate_pem
+    with pytest.raises(JoiningError, match="not signed by its own key"):
+        _certify(approved, authority, trusted)
+    certificate = _certify(approved, authority, trusted, is_listed=True)
+    assert is_good_certificate(certificate, answer.details.keys.transport_identity, trusted)

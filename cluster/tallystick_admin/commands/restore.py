@@ -53,6 +53,13 @@ from tallystick_node.peers.identity import IDENTITY_DIRECTORY
 _ANSWER_WITHIN_S: Final = 2.0
 _SECOND_NS: Final = 1_000_000_000
 
+_Members = Annotated[
+    Path | None,
+    typer.Option(
+        help="Members file from `tallystick members save`, for checking the --signed files. "
+        "Default: the one in the backup."
+    ),
+]
 _Kept = Annotated[
     list[Path] | None,
     typer.Option(
@@ -83,13 +90,7 @@ def restore(
             "records. Repeatable."
         ),
     ] = None,
-    members: Annotated[
-        Path | None,
-        typer.Option(
-            help="Members file from `tallystick members save`, for checking the --signed files. "
-            "Default: the one in the backup."
-        ),
-    ] = None,
+    members: _Members = None,
     decide: Annotated[
         bool,
         typer.Option(
