@@ -101,8 +101,6 @@ class Part(Protocol):
 
 @dataclass(slots=True)
 class _Call:
-    """A call under its hold."""
-
     paid: PaidCall
     reader: ChatReader
     has_delivered: bool = False
@@ -114,11 +112,7 @@ class _ChargeHeaders(dict[str, str]):
 
 
 class Refusal(HTTPException):
-    """Gives LiteLLM's client the error that the gateway would return.
-
-    Attributes:
-        type: OpenAI's `error.type`, which LiteLLM copies.
-    """
+    """Gives LiteLLM's client the gateway's error. LiteLLM copies `type` to `error.type`."""
 
     def __init__(self, error: ApiError) -> None:
         super().__init__(error.status, error.body, error.headers)
@@ -312,6 +306,7 @@ class Budgets(CustomLogger):  # type: ignore[misc]  # LiteLLM is not there when 
             data["stream_timeout"] = min(
                 max(timeout_s, _STREAM_TIMEOUTS_S[0]), _STREAM_TIMEOUTS_S[1]
             )
+            data["client_side_timeout"] = True  # or LiteLLM blames the deployment, for everybody
         body = CHAT.upstream_body(request, request.cap, stream=False)
         body[request.route.cap_field or CHAT.cap_field] = body.pop(CHAT.cap_field)
         data |= body | {"model": request.model}
@@ -326,7 +321,7 @@ class Budgets(CustomLogger):  # type: ignore[misc]  # LiteLLM is not there when 
         call = self._calls.pop(_name_in(data), None)
         if call is None:
             raise Refusal(
-                refusals.payment_required("payment_required", "No money is held for this response.")
+                refusals.payment_required("payment_required", "No hold found for this response.")
             )
         return call
 

@@ -164,11 +164,9 @@ class WorkSettings(_Section):
     newcomer_bytes_per_s: int = Field(default=NEWCOMER_BYTES_PER_S, ge=1024)
 
     def threads(self, core_count: int) -> int:
-        """Returns the threads per batch verification on a machine with `core_count` cores."""
         return self.verify_threads or max(1, core_count // self.nodes_per_machine)
 
     def fast_path_threads(self, core_count: int) -> int:
-        """Returns the number of verification threads for the leader's small batches."""
         return self.verify_threads or core_count
 
 
@@ -249,7 +247,7 @@ class NodeConfig(BaseSettings):
         except (SavedTextError, SettingsError) as error:
             raise ConfigError(f"{path}: {error}") from error
         if config.raft_id not in config.nodes:
-            raise ConfigError(f"{path}: nodes has no entry for this node, {config.raft_id}")
+            raise ConfigError(f"{path}: `nodes` has no entry for this node, {config.raft_id}")
         return config
 
     def membership(self, genesis: Genesis, rows: bytes = b"") -> Membership:
@@ -271,7 +269,7 @@ class NodeConfig(BaseSettings):
         )
         if missing and self.raft_id in Membership.from_genesis(genesis).members:
             raise ConfigError(
-                f"{self.directory / CONFIG_FILE}: nodes has no entry for these nodes of the "
+                f"{self.directory / CONFIG_FILE}: `nodes` has no entry for these nodes of the "
                 f"ledger: {missing}"
             )
         return replace(

@@ -72,7 +72,7 @@ class Builder:
             ApiError: The route takes no images, or the server would have to fetch this one.
         """
         if not self.route.image_tokens:
-            raise unsupported_content(path, "This model takes no images. Remove them.")
+            raise unsupported_content(path, "This model does not accept images. Remove them.")
         if type(data) is not str or not data.startswith(prefix):
             raise unsupported_content(path, "Send images in the request, encoded as base64.")
         self.images += 1
@@ -85,7 +85,6 @@ Schema: TypeAlias = Mapping[str, Rule]
 
 
 def expected(path: str, what: str) -> ApiError:
-    """Returns the error for a value of the wrong type."""
     return invalid_request(path, f"Invalid {path}. Expected {what}.")
 
 
@@ -161,13 +160,10 @@ def refuse(remedy: str, *harmless: object) -> Rule:
 
 
 def nested(schema: Schema) -> Rule:
-    """Returns a rule for an object."""
     return lambda builder, value, path: builder.rebuild(value, schema, path)
 
 
 def array(item: Rule) -> Rule:
-    """Returns a rule for an array."""
-
     def rule(builder: Builder, value: object, path: str) -> object:
         if type(value) is not list:
             raise expected(path, "an array")

@@ -57,15 +57,9 @@ _ASK_AGAIN_S: Final = 0.1
 class MembershipProofs:
     """Proves each membership change with signatures from the previous voters.
 
-    Attributes:
-        directory: The node's directory. Holds the members file, for users and restored nodes.
-        genesis: The ledger's genesis.
-        authorities: Returns the currently trusted CA certificates, in PEM format.
-        store: Stores the changes and their proofs.
-        reads: Looks up the records.
-        proofs: Signs checkpoints for this node.
-        membership: Returns the current membership.
-        ask: Requests a signed checkpoint, given a peer and a tree size. Returns None on failure.
+    The node's `directory` holds the members file, for users and restored nodes. `authorities`
+    returns the trusted CA certificates as PEM. `ask` requests a signed checkpoint, given a peer and
+    a tree size, and returns None on failure.
     """
 
     directory: Path
@@ -254,7 +248,7 @@ class MembershipProofs:
             note = Note.parse(answer.decode())
             note = checkpoints.without_strangers(note, self.genesis, membership)
             if note.text != own.text:
-                raise LedgerError("the peer signed a different log")
+                raise LedgerError("the peer signed a checkpoint that differs from this node's")
             self._signers(note, membership)
         except (LedgerError, ValueError) as error:
             _log.warning("a peer signs a change of the nodes in a wrong way", why=str(error))

@@ -70,8 +70,8 @@ def list_orders(options: Options) -> None:
                 for order, row in zip(waiting, rows, strict=True)
             ]
         },
-        f"{counted(len(rows), 'order')} for more operators to sign.",
-        table=Table(("order>", "what", "signed by", "missing>", "until", "fingerprint"), rows),
+        f"{counted(len(rows), 'proposal')} waiting for more signatures.",
+        table=Table(("proposal>", "what", "signed by", "missing>", "until", "fingerprint"), rows),
     )
 
 
@@ -180,7 +180,6 @@ def _node(opened: Session, record: Node) -> str:
 
 
 def _operator(opened: Session, principal: PrincipalId) -> str:
-    """Returns the display name of an operator or other principal."""
     genesis = opened.client.genesis
     for position, key in enumerate(() if genesis is None else genesis.operators):
         if operator_principal(opened.client.ledger_id, position) == principal:

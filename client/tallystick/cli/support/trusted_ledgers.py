@@ -29,12 +29,7 @@ from tallystick_ledger.records import Destination
 
 
 class TrustedLedgers:
-    """The ledgers trusted through `--genesis`, the profile or the address book.
-
-    Attributes:
-        directory: The profile's directory.
-        given: The ledgers given with `--genesis`.
-    """
+    """The ledgers trusted through `--genesis` (`given`), the profile or the address book."""
 
     def __init__(self, genesis: Sequence[Path], profile: Path | None) -> None:
         """Loads the given genesis files and those that the profile knows.
@@ -70,7 +65,8 @@ class TrustedLedgers:
         for file, origin in origins:
             if origin not in known:
                 raise CommandFailed(
-                    f"{file} is a receipt of another ledger: {origin}, not {' or '.join(known)}.",
+                    f"{file} is a receipt of an unknown ledger: {origin}, "
+                    f"not {' or '.join(known)}.",
                     advice="Pass that ledger's genesis file with --genesis, or add a payee on it "
                     "to the address book: tallystick introduce FILE.",
                 )
@@ -104,7 +100,6 @@ class TrustedLedgers:
         return "" if genesis == self._own else next(named, "")
 
     def names(self, genesis: Genesis) -> Names:
-        """Returns the display names for a ledger's accounts and units."""
         known = RemoteAddressBook(self.directory)
         if not self.name(genesis) and self._own in (None, genesis):
             agents = known.agents().items()
