@@ -286,7 +286,12 @@ class Backup:
 
     def _damage_in(self, part: Part) -> str:
         """Describes the position of the first invalid block in a damaged file."""
-        genesis, sequence, timestamp_ns, left = self.genesis, part.first_sequence, 0, part.size_bytes
+        genesis, sequence, timestamp_ns, left = (
+            self.genesis,
+            part.first_sequence,
+            0,
+            part.size_bytes,
+        )
         path = self.directory / part.name
         with suppress(OSError, AuditError, ValueError), path.open("rb") as file:
             for block in FileBlocks(file):
