@@ -47,11 +47,13 @@ from tallystick_cluster.node_status import POLL_S
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.members_file import file_name
 from tallystick_ledger.governance.membership import Membership
+from tallystick_ledger.governance.restore import encode_all
 from tallystick_ledger.records import Node, NodeDetails, NodeOperation, NodeRole
 from tallystick_ledger.signing.keys import SigningKey
 from tallystick_node.admin.key_backup import keep, keep_of
 from tallystick_node.backups.files import Backup
 from tallystick_node.config import CONFIG_FILE, NodeConfig
+from tallystick_node.directory_sync import replace_file
 from tallystick_node.peers.identity import (
     CERTIFICATE_FILE,
     COSIGNER_SEED_FILE,
@@ -286,16 +288,21 @@ def _initialise(layout: ClusterLayout, raft_id: int) -> None:
         (directory / name).unlink(missing_ok=True)
     if (directory / DATABASE_DIRECTORY).exists():
         shutil.rmtree(directory / DATABASE_DIRECTORY)  # partly initialised; no node has used it
+    with _client(layout) as client:
+        if restorations := client.proofs.restorations():
+            replace_file(directory / RESTORED_FILE, encode_all(restorations).encode())
     initialise(directory, layout.genesis, raft_id, nodes=_newest(layout).nodes)
     keep(directory)
 
 
 def _order(layout: ClusterLayout, order: Node) -> None:
     """Submits a membership change, signed with the operator's key."""
-    with Client(
-        layout.endpoints, layout.genesis, tls=layout.ca_pem, signer=layout.operator_key
-    ) as client:
+    with _client(layout) as client:
         client.send(order)
+
+
+def _client(layout: ClusterLayout) -> Client:
+    return Client(layout.endpoints, layout.genesis, tls=layout.ca_pem, signer=layout.operator_key)
 
 
 def _newest(layout: ClusterLayout) -> GetStatusResponse:

@@ -13,8 +13,10 @@ from tallystick.profile import write_profile
 from tallystick_cluster import pki
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.manage import kill_node, stop_nodes
+from tallystick_node.admin.join import complete
 from tallystick_node.admin.key_backup import keep, keep_of
 from tallystick_node.backups.files import Backup
+from tallystick_node.peers.identity import NodeIdentity
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 
@@ -63,6 +65,9 @@ def test_a_backup_is_made_and_restored_after_all_founders_left(home: Path, tmp_p
     run("principal", "new", "alice")
     for each in (paused, new):
         run("backup", each, "-k", "auditor")
+    (paused / Backup(paused).contents.parts[0].name).write_bytes(b"")
+    assert "The backup is damaged" in refused("backup", paused, "-k", "auditor")
+    run("backup", paused, "-k", "auditor", "--repair")
     assert "valid for 3 nodes: 4, 5, 6" in run("restore", paused, "--keep", home / "keep")
     assert "not a member" in refused("restore", new, "--keep", home / "keep" / "node-1")
     run("cluster", "down")
@@ -86,6 +91,14 @@ def test_a_cluster_forgets_nodes_that_joined_after_the_backup(home: Path, tmp_pa
     assert ClusterLayout.open(home).endpoints[3:] == []
     run("cluster", "up")
     assert json.loads(run("cluster", "add", "--json"))["nodes"] == [1, 2, 3, 4]
+
+    invitation, fifth = tmp_path / "invitation.json", tmp_path / "volume"
+    (fifth / "lost+found").mkdir(parents=True)
+    run("node", "invite", invitation)
+    joined = json.loads(run("node", "join", invitation, fifth, "--host", "127.0.0.1", "--json"))
+    run("node", "admit", joined["file"], joined["fingerprint"])
+    complete(fifth)
+    assert NodeIdentity.load(fifth, 5).lineage == NodeIdentity.load(lost[0], 1).lineage
 
 
 def test_saved_keys_are_usable_after_a_ca_rotation(home: Path, tmp_path: Path) -> None:

@@ -36,6 +36,7 @@ from tallystick_cluster.commands.failures import command_errors
 from tallystick_cluster.layout import AUTHORITY_DIRECTORY
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.membership import Membership
+from tallystick_ledger.governance.restore import encode_all
 from tallystick_ledger.ids import TimestampNs
 from tallystick_ledger.limits import MAX_RAFT_ID
 from tallystick_ledger.records import Node, NodeDetails, NodeOperation, NodeRole
@@ -224,7 +225,8 @@ def sign(
         genesis, authorities, membership = ledger_of(options, opened)
         if found.genesis != genesis:
             raise JoiningError(f"the file is for another ledger, {found.genesis.ledger_id.hex()}")
-        found = replace(found, nodes=membership.rows)
+        restorations = encode_all(opened.client.proofs.restorations()).encode()
+        found = replace(found, nodes=membership.rows, restorations=restorations)
         _check(found, fingerprint, membership, rekey)
         directory = authority or opened.directory / AUTHORITY_DIRECTORY
         is_listed = _is_listed(found, membership)

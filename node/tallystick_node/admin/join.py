@@ -42,6 +42,7 @@ from tallystick_node.peers.identity import (
     GENESIS_FILE,
     IDENTITY_DIRECTORY,
     NODES_FILE,
+    RESTORED_FILE,
     transport_identity,
 )
 
@@ -73,6 +74,8 @@ class JoinFile:
         authorities: The ledger's CA certificates, in PEM format.
         order: The proposed NODE record that operators sign. Empty before `join`.
         certificate: The joining node's PEM certificate. Self-signed before `admit`.
+        restorations: The ledger's RESTORED file, if any, from `admit`. Peers reject a node that
+            lacks it.
     """
 
     genesis: Genesis
@@ -82,6 +85,7 @@ class JoinFile:
     authorities: bytes = field(repr=False)
     order: bytes = field(default=b"", repr=False)
     certificate: bytes = field(default=b"", repr=False)
+    restorations: bytes = field(default=b"", repr=False)
 
     @property
     def text(self) -> str:
@@ -97,6 +101,8 @@ class JoinFile:
             "order": to_base64(self.order),
             "certificate": self.certificate.decode("ascii"),
         }
+        if self.restorations:
+            content["restorations"] = to_base64(self.restorations)
         return json.dumps(content | {"checksum": _checksum(content)}, indent=1) + "\n"
 
     @classmethod
@@ -114,6 +120,7 @@ class JoinFile:
                 content["authorities"].encode("ascii"),
                 _bytes(content["order"]),
                 content["certificate"].encode("ascii"),
+                _bytes(content.get("restorations", "")),
             )
             Membership.from_rows(found.genesis, found.nodes)
         except (LedgerError, ValueError, LookupError, TypeError, AttributeError) as error:
@@ -202,6 +209,8 @@ def complete(directory: Path) -> None:
             f"this node has not been admitted yet: send {path} to an operator, and replace it "
             "with the file that they return"
         )
+    if joining.restorations:
+        replace_file(directory / RESTORED_FILE, joining.restorations)
     replace_file(directory / NODES_FILE, joining.nodes_with_newcomer)
     replace_file(keys / CERTIFICATE_FILE, joining.certificate)
     path.unlink()
