@@ -36,6 +36,7 @@ from tallystick_cluster.commands.error_conversion import command_errors
 from tallystick_cluster.layout import AUTHORITY_DIRECTORY
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.membership import Membership
+from tallystick_ledger.governance.restore import encode_all
 from tallystick_ledger.ids import TimestampNs
 from tallystick_ledger.limits import MAX_RAFT_ID
 from tallystick_ledger.records import Node, NodeDetails, NodeOperation, NodeRole
@@ -43,6 +44,7 @@ from tallystick_ledger.signing.keys import SigningKey
 from tallystick_node.admin.join import FEWEST_DIGITS, JOINING_FILE, VALID_NS, JoinFile
 from tallystick_node.admin.key_backup import advice, keep
 from tallystick_node.config import CONFIG_FILE
+from tallystick_node.directory_sync import is_unused
 from tallystick_node.errors import JoiningError
 from tallystick_node.peers.certificates import is_good_certificate
 from tallystick_node.peers.identity import (
@@ -123,7 +125,7 @@ def join(
                 f"this invitation was already used to join as node {found.raft_id}: ask an "
                 "operator for a new invitation"
             )
-        if directory.exists() and any(directory.iterdir()):
+        if not is_unused(directory):
             raise JoiningError(f"{directory} is not empty: each node needs its own directory")
         answer = _make(found, directory, place)
         kept = keep(directory)
@@ -224,12 +226,13 @@ def sign(
         genesis, authorities, membership = ledger_of(options, opened)
         if found.genesis != genesis:
             raise JoiningError(f"the file is for another ledger, {found.genesis.ledger_id.hex()}")
-        found = replace(found, nodes=membership.rows)
+        restorations = encode_all(opened.client.proofs.restorations()).encode()
+        found = replace(found, nodes=membership.rows, restorations=restorations)
         _check(found, fingerprint, membership, rekey)
-        certificate = _certify(
-            found, authority or opened.directory / AUTHORITY_DIRECTORY, authorities
-        )
-        receipt = _order(opened, found, membership)
+        directory = authority or opened.directory / AUTHORITY_DIRECTORY
+        is_listed = _is_listed(found, membership)
+        certificate = _certify(found, directory, authorities, is_listed=is_listed)
+        receipt = None if is_listed else _order(opened, found)
         write_text(file, replace(found, certificate=certificate).text)
     return found, receipt.missing_signatures if receipt else 0
 
@@ -332,7 +335,9 @@ def _check(
             )
 
 
-def _certify(joining: JoinFile, directory: Path, authorities: bytes) -> bytes:
+def _certify(
+    joining: JoinFile, directory: Path, authorities: bytes, *, is_listed: bool = False
+) -> bytes:
     """Returns a CA-signed certificate for the joining node, issuing one if needed."""
     if is_good_certificate(
         joining.certificate, joining.details.keys.transport_identity, authorities
@@ -347,25 +352,22 @@ def _certify(joining: JoinFile, directory: Path, authorities: bytes) -> bytes:
         )
     names = tuple(map(host_of, joining.details.addresses.split(" ")))
     try:
-        return pki.grant_certificate(
-            pki.read_ca(directory),
-            joining.raft_id,
-            joining.certificate,
-            now_ns=time.time_ns(),
-            names=names,
-        )
+        ca, raft_id, asked = pki.read_ca(directory), joining.raft_id, joining.certificate
+        if is_listed:  # the file may have been approved under an earlier CA
+            return pki.replace_certificate(ca, asked, raft_id, now_ns=time.time_ns(), names=names)
+        return pki.grant_certificate(ca, raft_id, asked, now_ns=time.time_ns(), names=names)
     except ValueError as error:
         raise JoiningError(str(error)) from error
 
 
-def _order(opened: Session, joining: JoinFile, membership: Membership) -> Receipt | None:
-    """Submits the membership change, or returns None if it has already taken effect."""
-    known, keys = membership.known.get(joining.raft_id), joining.details.keys
-    if known is not None and keys.transport_identity in {
-        known.transport_identity,
-        known.next_identity,
-    }:
-        return None
+def _is_listed(joining: JoinFile, membership: Membership) -> bool:
+    """Returns whether the file's TLS key is the node's current or next key in the ledger."""
+    known, key = membership.known.get(joining.raft_id), joining.details.keys.transport_identity
+    return known is not None and key in {known.transport_identity, known.next_identity}
+
+
+def _order(opened: Session, joining: JoinFile) -> Receipt:
+    """Submits the membership change."""
     draft = opened.client.draft()
     draft.add_encoded(joining.order)
     receipt = opened.client.submit(draft.seal())

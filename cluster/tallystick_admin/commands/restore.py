@@ -8,6 +8,7 @@ operators sign a restore decision, and rebuild the nodes. The decision is stored
 import sys
 import time
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Annotated, Final
 
@@ -19,17 +20,19 @@ from tallystick.cli.support.genesis_file import read_genesis
 from tallystick.cli.support.options import Options
 from tallystick.cli.support.output import CommandFailed
 from tallystick.errors import ConfigurationError, InvalidArgument, TallystickError
+from tallystick.errors.missing_extras import not_installed
 from tallystick.keys.keyfile import Signer, read_key_file
 from tallystick.profile import find_key
 from tallystick.texts.members_files import find_history
 from tallystick_admin.commands.audit import read_signed, roots_of
 from tallystick_admin.commands.backup import facts_of
+from tallystick_admin.saved_keys import LedgerKeys
 from tallystick_cluster.commands.error_conversion import reason_of
 from tallystick_cluster.commands.progress import progress
+from tallystick_cluster.layout import ClusterLayout
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance import restore as restoration
-from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.governance.node_recovery import VALID_NS
 from tallystick_ledger.governance.restore import Restoration
 from tallystick_ledger.ids import NO_ID, PrincipalId, PublicKey
@@ -42,12 +45,28 @@ from tallystick_node.backups.files import Backup
 from tallystick_node.backups.final_backup import add_all, sign_for_all
 from tallystick_node.backups.missing_records import Signed, missing, split_discarded
 from tallystick_node.backups.restore import check_directory, make_node
-from tallystick_node.config import NodeConfig
+from tallystick_node.config import CONFIG_FILE, NodeConfig
 from tallystick_node.errors import NodeError
 from tallystick_node.launch import processor_count
+from tallystick_node.peers.identity import IDENTITY_DIRECTORY
 
 _ANSWER_WITHIN_S: Final = 2.0
 _SECOND_NS: Final = 1_000_000_000
+
+_Members = Annotated[
+    Path | None,
+    typer.Option(
+        help="Members file from `tallystick members save`, for checking the --signed files. "
+        "Default: the one in the backup."
+    ),
+]
+_Kept = Annotated[
+    list[Path] | None,
+    typer.Option(
+        "--keep",
+        help="Key backup, or a directory of key backups, to check against the backup. Repeatable.",
+    ),
+]
 
 app = typer.Typer(help="Verify a backup, or restore the ledger from it.")
 
@@ -71,13 +90,7 @@ def restore(
             "records. Repeatable."
         ),
     ] = None,
-    members: Annotated[
-        Path | None,
-        typer.Option(
-            help="Members file from `tallystick members save`, for checking the --signed files. "
-            "Default: the one in the backup."
-        ),
-    ] = None,
+    members: _Members = None,
     decide: Annotated[
         bool,
         typer.Option(
@@ -103,11 +116,12 @@ def restore(
             "--yes", "-y", help="Skip the confirmation prompt before discarding later records."
         ),
     ] = False,
+    kept: _Kept = None,
 ) -> None:
     """Verify a backup and report missing records, or restore the ledger from it.
 
     Without NODE and --decide, the command only verifies. Exits with code 1 if the backup is
-    invalid.
+    invalid, or if a key backup given with --keep would not restore its node.
     """
     try:
         found = Backup(directory)
@@ -121,6 +135,7 @@ def restore(
         audited = _check(found, trusted, shown)
         lost = missing(found.contents.tree.size, shown)
         data, facts = _survey(found, lost)
+        facts.append(("saved keys", _check_keys(found, kept or ())))
         at_ns = max([time.time_ns(), *((each.at_s + 1) * _SECOND_NS for each in lost)])
         if by_id:
             notes = _decide(found, lambda text: sign_for_all(text, found, by_id, ends), at_ns)
@@ -133,6 +148,8 @@ def restore(
             _require_decided(found, notes, audited)
             _make(found, notes, nodes)
             summary = f"Made {counted(len(nodes), 'node')}. Start them once all nodes are made."
+            data["warnings"] = warnings = _problems(found, nodes)
+            summary += f" But first: {' '.join(warnings)}" if warnings else ""
     except (NodeError, LedgerError, OSError) as error:
         raise CommandFailed(f"{directory}: {reason_of(error)}.") from error
     options.report(data, summary, facts)
@@ -164,6 +181,36 @@ def _check(found: Backup, genesis: Genesis, shown: Sequence[Signed]) -> Audited:
             threads=processor_count(),
             on_block=lambda _: advance(joined.position, total),
         )
+
+
+def _problems(found: Backup, directories: Sequence[Path]) -> list[str]:
+    keys = LedgerKeys.from_backup(found)
+    return [why for each in directories if (why := keys.problem_with(each, found.directory))]
+
+
+def _check_keys(found: Backup, paths: Sequence[Path]) -> str:
+    """Checks key backups and describes the result. Those of former nodes are skipped.
+
+    Raises:
+        CommandFailed: A key backup is missing or would not restore its node.
+    """
+    if not paths:
+        return "not checked: pass them with --keep"
+    gone, copies = found.contents.membership(found.genesis).gone, list[Path]()
+    for path in paths:
+        within = [each.parent for each in sorted(path.glob(f"*/{IDENTITY_DIRECTORY}"))]
+        current = [
+            each
+            for each in within
+            if not (each / CONFIG_FILE).exists() or NodeConfig.load(each).raft_id not in gone
+        ]
+        copies += current or [path]
+    if problems := _problems(found, copies):
+        raise CommandFailed(
+            f"The backup is valid, but not all saved keys are. {' '.join(problems)}"
+        )
+    raft_ids = sorted({NodeConfig.load(each).raft_id for each in copies})
+    return f"valid for {counted(len(raft_ids), 'node')}: {', '.join(map(str, raft_ids))}"
 
 
 def _survey(
@@ -306,14 +353,19 @@ def _operator(
 
 
 def _require_ledger_down(found: Backup, key: SigningKey, profile: Path | None) -> None:
-    """Raises `InvalidArgument` if a majority of the ledger's nodes is still running."""
+    """Raises `InvalidArgument` if a majority of the ledger's current voters is still running."""
+    membership = found.contents.membership(found.genesis)
     try:
         with Client.from_profile(profile, key=Signer(key, PrincipalId(NO_ID))) as client:
-            answering = client.rules(deadline_s=_ANSWER_WITHIN_S).nodes
+            with suppress(TallystickError):  # the membership may have changed since the backup
+                client.proofs.members(deadline_s=_ANSWER_WITHIN_S)
+                membership = max(membership, client.node_history.newest, key=lambda e: e.number)
+            nodes = client.rules(deadline_s=_ANSWER_WITHIN_S).nodes
             is_it = client.ledger_id == found.genesis.ledger_id
     except TallystickError:
         return  # no profile, or no node is reachable
-    if is_it and len(answering) >= Membership.from_genesis(found.genesis).majority:
+    answering = {each.raft_id for each in nodes} - membership.learners - membership.gone.keys()
+    if is_it and len(answering) >= membership.majority:
         raise InvalidArgument(
             f"Cannot restore a running ledger: {counted(len(answering), 'node')} responded.",
             advice="To recover individual nodes, use `tallystick node recover`. To test a "
@@ -366,3 +418,12 @@ def _make(found: Backup, notes: Sequence[Note], directories: Sequence[Path]) -> 
 
         for directory, raft_id in zip(directories, raft_ids, strict=True):
             make_node(directory, found, raft_id, notes, on_written)
+    layout = ClusterLayout.around(directories[0])
+    if layout is not None and layout.ledger_id == found.genesis.ledger_id:
+        try:
+            from tallystick_cluster.membership import (  # noqa: PLC0415 - of another extra
+                follow_restore,
+            )
+        except ModuleNotFoundError as error:
+            raise not_installed("A cluster on this machine", error, "cluster") from error
+        follow_restore(layout, found)
