@@ -31,7 +31,7 @@ from tallystick_cluster.layout import AUTHORITY_DIRECTORY
 from tallystick_ledger.codes import Code
 from tallystick_ledger.governance.membership import Member
 from tallystick_ledger.records import Authority, AuthorityOperation, decode
-from tallystick_ledger.zones import SECOND_NS
+from tallystick_ledger.time_zones import SECOND_NS
 from tallystick_node.peers.certificates import is_issued_by
 
 app = typer.Typer(

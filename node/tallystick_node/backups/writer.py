@@ -24,8 +24,8 @@ from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.proofs import checkpoints
 from tallystick_ledger.proofs.merkle import Frontier
-from tallystick_ledger.proofs.signed_notes import Note
 from tallystick_ledger.proofs.receipts import SignedReceipt
+from tallystick_ledger.proofs.signed_notes import Note
 from tallystick_ledger.records import Members, decode
 from tallystick_node.backups.files import (
     CONTENTS_FILE,
