@@ -25,7 +25,7 @@ def test_each_alert_has_a_runbook_a_test_and_documented_metrics(repository_root:
     assert set(re.findall(r"tallystick_(\w+)", rules)) <= set(re.findall(r"`(\w+)", page))
 
 
-@pytest.mark.prometheus
+@pytest.mark.operations
 def test_alerts_fire_when_they_should(repository_root: Path) -> None:
     command = ["promtool", "test", "rules", "deploy/prometheus/alerts_test.yml"]
     done = subprocess.run(command, cwd=repository_root, capture_output=True, text=True, check=False)
