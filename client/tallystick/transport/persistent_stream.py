@@ -81,9 +81,9 @@ class PersistentStream:
             StreamUnavailable: The node does not accept streams.
             grpc.aio.AioRpcError: The stream broke or timed out.
         """
+        call = self._current()  # first, because a busy stream is not replaced
         self._is_busy = True
         answer: object = None
-        call = self._current()
         try:
             async with asyncio.timeout(timeout_s):
                 await call.write(message)
