@@ -101,4 +101,5 @@ async def _signed(route: Route, sequence: int) -> SignedReceipt | None:
     try:
         return await client.proofs.receipt(account, sequence, deadline_s=limits.ALL_NODES_S)
     except ConnectionFailed:
-        return await client.proofs.receipt(account, sequence, quorum=len(client.endpoints) // 2 + 1)
+        majority = client.node_history.newest.majority
+        return await client.proofs.receipt(account, sequence, quorum=majority)
