@@ -76,6 +76,8 @@ MEMBERS_TIMEOUT_S: Final = 5.0
 # How often the membership is fetched from one address whose certificate is from an unknown CA. It
 # is also the timeout, so fetches do not overlap. A read's default deadline allows a second one.
 UNVERIFIED_FETCH_EVERY_S: Final = 10.0
+# That fetch waits this long for the slowest address, so that an honest node is heard.
+UNVERIFIED_FETCH_TIMEOUT_S: Final = 5.0
 # The size limit for one such response. Nodes send about 64 KiB of proofs at a time.
 MAX_UNVERIFIED_BYTES: Final = 1 << 20
 # The connect timeout for confirmation by a second node. It is short because commands wait for it.

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 
 import pytest
-from tests.client.test_members import AUTHORITY, Teller, telling
+from tests.client.test_members import AUTHORITY, Teller, client_of, telling
 from tests.differential.builders.raw_proposals import authority
 from tests.ledger.test_members_file import OPERATORS, Ledger
 
@@ -67,10 +67,11 @@ async def test_the_error_names_the_cause(
     assert not node.asked
 
 
-async def trusted_after_failures(ledger: Ledger, node: Teller) -> bytes | None:
+async def trusted_after_failures(ledger: Ledger, node: Teller, *others: Teller) -> bytes | None:
     """Fails three handshakes with the node, and returns the CAs that the client then trusts."""
-    async with telling(node):
-        client = AsyncClient([node.place], ledger.genesis, tls=AUTHORITY.certificate_pem)
+    async with telling(node, *others):
+        places = [each.place for each in (node, *others)]
+        client = AsyncClient(places, ledger.genesis, tls=AUTHORITY.certificate_pem)
         connection = client._connection
         async with client, asyncio.timeout(20):
             failures = 0
@@ -97,6 +98,37 @@ async def test_a_history_that_is_cut_short_does_not_bring_back_an_older_ca(lengt
     node = Teller(1, steps[:length], certificates=(der(OLDER),), signed_by=OLDER)
     assert await trusted_after_failures(ledger, node) == AUTHORITY.certificate_pem
     assert node.asked == 1, "fetches are rate-limited"
+
+
+async def test_an_honest_node_exposes_a_withheld_removal() -> None:
+    ledger = Ledger()
+    steps = changes(ledger, (ADD, AUTHORITY), (ADD, NEWER), (END, NEWER))
+    thief = Teller(1, steps[:2], certificates=(der(NEWER),), signed_by=NEWER)
+    assert (
+        await trusted_after_failures(ledger, thief, Teller(2, steps)) == AUTHORITY.certificate_pem
+    )
+
+
+async def test_an_honest_node_exposes_a_longer_forged_history() -> None:
+    real, forged = Ledger(), Ledger()
+    honest = Teller(2, changes(real, (ADD, OLDER)))
+    steps = changes(forged, (ADD, AUTHORITY), (ADD, NEWER))
+    thief = Teller(1, steps, certificates=(der(NEWER),), signed_by=NEWER)
+    assert await trusted_after_failures(real, thief, honest) == AUTHORITY.certificate_pem
+    assert NEWER.certificate_pem in await trusted_after_failures(real, thief), "the known limit"
+
+
+async def test_a_withheld_certificate_is_accepted_later() -> None:
+    ledger, used, spare = Ledger(), OLDER, NEWER
+    steps = changes(ledger, (ADD, AUTHORITY), (ADD, used), (ADD, spare))
+    node = Teller(1, steps, certificates=(der(spare),), signed_by=used)
+    async with telling(node):
+        pool, members = client_of(ledger.genesis, node.place)
+        await members._learn_ca()
+        assert used.certificate_pem not in pool.tls
+        node.certificates = (der(used), der(spare))
+        await members._learn_ca()
+        assert used.certificate_pem in pool.tls
 
 
 async def test_another_ledger_adds_no_ca() -> None:

@@ -16,8 +16,9 @@ an unknown leader. A client created from a profile also refreshes it periodicall
 to the profile, so it can find the ledger after all configured nodes have left.
 
 A client that missed a CA rotation can no longer verify any node. It then fetches the changes
-without verifying the server, because they prove themselves. From such a source it takes no
-addresses, and only CAs that are newer than its own.
+from all addresses without verifying the servers, because the changes prove themselves. From such a
+source it takes no addresses, and only CAs that are newer than the configured ones. One honest node
+that responds is enough to defeat a history that was cut short or forged with former nodes' keys.
 """
 
 import asyncio
@@ -44,7 +45,9 @@ from tallystick_ledger.errors import LedgerError, ProofError
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.members_file import History, MembersFile
 from tallystick_ledger.limits import ADDRESSES_BYTES
+from tallystick_ledger.proofs.checkpoints import Checkpoint
 from tallystick_ledger.proofs.receipts import SignedReceipt
+from tallystick_ledger.records import Members, decode
 from tallystick_proto.v1 import ledger_pb2
 
 _Fetch = Callable[[int], Awaitable[ledger_pb2.GetMembersResponse]]
@@ -83,7 +86,8 @@ class MembershipTracker:
         self._environment = surroundings
         self._path = path
         self._looked_s = -math.inf
-        self._fetched_s: dict[str, float] = {}  # the last unverified fetch, by address in the pool
+        self._fetched_s = -math.inf  # the last unverified fetch
+        self._configured_tls = pool.tls or b""
         self._known: _Update | None = None
         if genesis is not None:
             file = MembersFile(genesis) if path is None else read_kept(path, genesis)
@@ -129,26 +133,35 @@ class MembershipTracker:
             self._looked_s, self._pool.has_news = now_s, False
             finisher.start(self.refresh(), "Refreshing the membership")
 
-    def look_for_ca(self, finisher: BackgroundTasks, address: str) -> None:
-        """Starts a background search for a new CA at an unverified address, if one is due."""
+    def look_for_ca(self, finisher: BackgroundTasks) -> None:
+        """Starts a background search for a new CA after a failed handshake, if one is due."""
         now_s = asyncio.get_running_loop().time()
-        is_due = now_s - self._fetched_s.get(address, -math.inf) >= limits.UNVERIFIED_FETCH_EVERY_S
-        if is_due and self._known is not None and not proxy_variable(address):
-            self._fetched_s[address] = now_s
-            finisher.start(self._learn_ca(address), "Looking for a new CA")
+        is_due = now_s - self._fetched_s >= limits.UNVERIFIED_FETCH_EVERY_S
+        if is_due and self._known is not None:
+            self._fetched_s = now_s
+            finisher.start(self._learn_ca(), "Looking for a new CA")
 
-    async def _learn_ca(self, address: str) -> None:
-        try:
-            async with asyncio.timeout(limits.UNVERIFIED_FETCH_EVERY_S):
-                news = await _extend(partial(get_members_unverified, address), self._news)
-        except (OSError, EOFError, ValueError, DecodeError, LedgerError):
+    async def _learn_ca(self) -> None:
+        """Asks every address for the history, and adopts the longest unless another conflicts."""
+        addresses = [each for each in self._pool.addresses if not proxy_variable(each)]
+        heard = [each for each in await asyncio.gather(*map(self._fetch, addresses)) if each]
+        news = max(heard, key=_length, default=self._news)
+        if not all(news.history.continues(each.history) for each in (self._news, *heard)):
             return
-        added = successors(self._pool.tls or b"", news.file, news.history)
-        if added and news.history.continues(self.history):  # a concurrent fetch may be further
+        offered = news.history.named(pem for each in heard for pem in each.file.certificates)
+        file = replace(self.file, steps=news.file.steps, certificates=offered)
+        added = successors(self._configured_tls, file, news.history)
+        if not {*added} <= {*self.file.certificates}:
             certificates = news.history.named((*self.file.certificates, *added))
-            file = replace(self.file, steps=news.file.steps, certificates=certificates)
             self._pool.has_news = True  # for the addresses, over a verified connection
-            await self._adopt(_Update(file, news.history))
+            await self._adopt(_Update(replace(file, certificates=certificates), news.history))
+
+    async def _fetch(self, address: str) -> _Update | None:
+        """Fetches and verifies a history from a server that is not authenticated."""
+        with suppress(OSError, EOFError, ValueError, DecodeError, LedgerError):
+            async with asyncio.timeout(limits.UNVERIFIED_FETCH_TIMEOUT_S):
+                return await _extend(partial(get_members_unverified, address), self._news)
+        return None
 
     async def refresh(self) -> History:
         """Fetches membership changes from the nodes and returns the updated history.
@@ -264,6 +277,8 @@ async def _read(fetch: _Fetch, known: _Update) -> _Update:
         answer = await fetch(len(file.steps))
         steps = tuple(map(SignedReceipt.parse, answer.steps))
         history = history.extended(steps)
+        if any(map(_is_proved_too_late, steps)):
+            raise ProofError("a membership change is not proved at the end of its own block")
         # entries longer than a proposal allows are dropped as malicious
         said = answer.addresses.items()
         file = replace(
@@ -274,6 +289,12 @@ async def _read(fetch: _Fetch, known: _Update) -> _Update:
         )
         if not steps or len(file.steps) >= answer.step_count:
             return _Update(file, history)
+
+
+def _is_proved_too_late(step: SignedReceipt) -> bool:
+    """Whether a MEMBERS record is proved by a later checkpoint, which a backup cannot use."""
+    size = Checkpoint.parse(step.checkpoint.text).size
+    return isinstance(decode(step.record), Members) and size != step.leaf_index + 1
 
 
 def _length(news: _Update) -> int:

@@ -129,7 +129,7 @@ class Node:
         credentials: Trust,
         lost: Callable[["Node"], None] = lambda _: None,
         name: str = "",
-        on_unknown_ca: Callable[[str], None] = lambda _: None,
+        on_unknown_ca: Callable[[], None] = lambda: None,
     ) -> None:
         """Creates the channel without connecting.
 
@@ -138,7 +138,7 @@ class Node:
             credentials: The trusted CAs. Direct connections require them as PEM.
             lost: Called when the connection is found to be dead.
             name: See `dial`.
-            on_unknown_ca: Called with the address if the certificate there is from an unknown CA.
+            on_unknown_ca: Called if the certificate is from an unknown CA.
         """
         self.address = address
         self._tls = credentials
@@ -347,7 +347,7 @@ class Node:
         if failure is None:
             return self._not_connected(otherwise)
         if failure is TlsFailure.UNKNOWN_CA:
-            self._on_unknown_ca(self.address)
+            self._on_unknown_ca()
         return NotConnected(f"{self.address} {failure.problem}", failure.advice)
 
     def _not_connected(self, what: str) -> NotConnected:
@@ -409,7 +409,7 @@ class NodePool:
         self.is_lone = len(self.witnesses) == 1
         self._target = 0
         self.has_news = False
-        self.on_unknown_ca: Callable[[str], None] = lambda _: None
+        self.on_unknown_ca: Callable[[], None] = lambda: None
         self.loop: asyncio.AbstractEventLoop | None = None  # of the current or last channels
 
     @property
