@@ -58,3 +58,16 @@ def test_a_follower_that_must_not_lead_votes_for_the_next_leader(net):
         quiet.shell.fall_silent()
         net.tick(1)
     assert other.shell.role is Role.LEADER
+
+
+def test_a_stale_replica_does_not_wait_for_a_node_that_all_others_have_removed() -> None:
+    guard = StaleReplicaGuard({2, 3, 5})
+    guard.heard(2, 4, (4, 10))
+    guard.heard(3, 4, (4, 10), removed={5})
+    assert guard.silent == (5,), "one peer's word is not enough while another disagrees"
+    guard.heard(2, 6, (6, 30), removed={5})
+    assert guard.silent == ()
+    assert not guard.may_follow(5)
+    assert not guard.allows(7, (4, 10)), "the candidate may lack what only node 5 had reported"
+    guard.heard(2, 9, (9, 90), removed={5})
+    assert guard.allows(7, (6, 30))

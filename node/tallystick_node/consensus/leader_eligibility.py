@@ -351,7 +351,8 @@ class LeaderEligibility:
         `acknowledged` is the peer's match index from before the probe was sent.
         """
         if self._doubt is not None:
-            self._doubt.heard(peer, vitals.term, (vitals.last_term, vitals.last_index))
+            log_end = (vitals.last_term, vitals.last_index)
+            self._doubt.heard(peer, vitals.term, log_end, vitals.removed)
         if vitals.last_index < acknowledged and vitals.term <= self._candidate.term:
             detail = (
                 f"node {peer} acknowledged the log up to index {acknowledged} but has it only up "

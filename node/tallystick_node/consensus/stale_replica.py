@@ -33,6 +33,9 @@ term.
 A node recovered with an empty directory (admin/node_recovery.py) is the extreme case. Its log
 starts with the genesis membership, so it waits instead for the peers that accepted its recovery.
 Everything that it lost predates the recovery and is on those peers.
+
+Neither kind of node waits for a peer that all responding peers report as removed. They have applied
+the removal, so they also have every entry that was committed before it.
 """
 
 import asyncio
@@ -196,25 +199,30 @@ class StaleReplicaGuard:
 
     def __init__(self, others: Collection[int]) -> None:
         self._others = frozenset(others)
-        self._heard: set[int] = set()
+        self._heard: dict[int, frozenset[int]] = {}  # the nodes that each reports as removed
         self._term = 0
         self._furthest: LogEnd = (0, 0)
 
     @property
     def silent(self) -> tuple[int, ...]:
         """The peers that have not reported their term and log position yet."""
-        return tuple(sorted(self._others - self._heard))
+        reports = self._heard.values()
+        removed = frozenset.intersection(*reports) if reports else frozenset()
+        return tuple(sorted(self._others - self._heard.keys() - removed))
 
     def change_others(self, others: Collection[int]) -> None:
         self._others = frozenset(others)
 
-    def heard(self, peer: int, term: int, log_end: LogEnd) -> None:
-        """Records a peer's term and last log position. Only its first report counts.
+    def heard(self, peer: int, term: int, log_end: LogEnd, removed: Collection[int] = ()) -> None:
+        """Records a peer's term, its last log position, and the nodes that it knows were removed.
 
-        The first report suffices because it is newer than anything that this node lost.
+        The first report suffices, because it is newer than anything that this node lost. A later
+        one counts only if it adds the removal of a peer that is still awaited.
         """
-        if peer in self._others - self._heard:
-            self._heard.add(peer)
+        known = self._heard.get(peer)
+        awaited = frozenset(removed).intersection(self.silent)
+        if peer in self._others and (known is None or not awaited <= known):
+            self._heard[peer] = frozenset(removed) | (known or frozenset())
             self._term = max(self._term, term)
             self._furthest = max(self._furthest, log_end)
 

@@ -18,6 +18,9 @@ from dataclasses import astuple, dataclass, field, replace
 from typing import Final, Self
 
 from tallystick_ledger import rules
+from tallystick_ledger.errors import LedgerError
+from tallystick_ledger.records import NodeRole
+from tallystick_ledger.state_rows import NodeRow
 from tallystick_node.limits import (
     CLOCK_BEHIND_NS,
     CLOCK_FAR_NS,
@@ -47,7 +50,7 @@ class HealthProbe:
         rules_draft: Nonzero if it supports only a draft of that version.
         durable_commit_index: Its persisted commit index, capped at the point up to which it can
             prove the membership. A removed node stays up until this covers its removal.
-        nodes: Its node table, if the membership has changed since the genesis.
+        nodes: Its node table, if that has changed since the genesis.
     """
 
     clock_ns: int
@@ -60,6 +63,15 @@ class HealthProbe:
     rules_draft: int = 0
     durable_commit_index: int = 0
     nodes: bytes = field(default=b"", repr=False, compare=False)
+
+    @property
+    def removed(self) -> frozenset[int]:
+        """The Raft ids of the nodes that have left, according to `nodes`."""
+        try:
+            rows = [NodeRow.decode(row) for row in NodeRow.split(self.nodes)]
+        except (LedgerError, ValueError):
+            return frozenset()
+        return frozenset(row.raft_id for row in rows if row.role is NodeRole.GONE)
 
     def know_rules(self, version: int) -> bool:
         """Returns whether the node supports rules `version`, and not just a draft of it."""
