@@ -67,7 +67,9 @@ class Nodes:
             )
         return shown
 
-    def offer(self, member: Member, certificates: Sequence[bytes]) -> None:
+    def offer(
+        self, member: Member, certificates: Sequence[bytes], within_s: float = _NAMED_WITHIN_S
+    ) -> None:
         """Sends PEM certificates to a node and waits until it has installed all of them.
 
         Raises:
@@ -75,7 +77,7 @@ class Nodes:
         """
         offered = [ssl.PEM_cert_to_DER_cert(each.decode("ascii")) for each in certificates]
         request = ledger_pb2.OfferCertificatesRequest(certificates=offered).SerializeToString()
-        deadline_s = time.monotonic() + _NAMED_WITHIN_S
+        deadline_s = time.monotonic() + within_s
         while self._offer(member, request) < len(offered):
             if time.monotonic() > deadline_s:
                 raise ClusterError(f"node {member.raft_id} did not accept the certificate")

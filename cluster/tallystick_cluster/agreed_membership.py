@@ -12,11 +12,13 @@ from dataclasses import replace
 from typing import Final
 
 from tallystick import Client
+from tallystick.errors import ConnectionFailed
 from tallystick_cluster.errors import ClusterError
 from tallystick_cluster.node_status import POLL_S, all_statuses
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.membership import Member, Membership
+from tallystick_ledger.governance.restore import encode_all
 from tallystick_proto.v1.ledger_pb2 import GetStatusResponse
 
 # Allows time for all nodes to apply a recent membership change.
@@ -107,6 +109,26 @@ def require_proof(client: Client, membership: Membership) -> None:
             "a node reported a membership that differs from the one a majority signed: "
             "investigate before continuing"
         )
+
+
+def agreed_restorations(client: Client, membership: Membership) -> bytes:
+    """Returns the RESTORED file that a majority reports, or b"" if the ledger was never restored.
+
+    A new node that starts without it is rejected for good, so one node's word is not enough. Call
+    this after the invitation: nodes do not respond while their log is empty.
+
+    Raises:
+        ConnectionFailed: Too few nodes agree.
+    """
+    quorum = min(membership.majority, len(client.endpoints))
+    deadline_s = time.monotonic() + _AGREED_WITHIN_S
+    while True:
+        try:
+            return encode_all(client.proofs.restorations(quorum=quorum)).encode()
+        except ConnectionFailed:
+            if time.monotonic() > deadline_s:
+                raise
+        time.sleep(POLL_S)
 
 
 def _said(genesis: Genesis, statuses: Sequence[GetStatusResponse]) -> Iterator[Membership]:

@@ -21,7 +21,7 @@ from tallystick import Client
 from tallystick.profile import FILE_NAME
 from tallystick.texts.text_files import locked, write_text
 from tallystick_cluster import pki
-from tallystick_cluster.agreed_membership import who_runs
+from tallystick_cluster.agreed_membership import agreed_restorations, who_runs
 from tallystick_cluster.errors import (
     AdditionCancelledError,
     ClusterError,
@@ -42,12 +42,12 @@ from tallystick_cluster.manage import (
     process_of,
     start_node,
     stop_nodes,
+    wait_answer,
 )
 from tallystick_cluster.node_status import POLL_S
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.members_file import file_name
 from tallystick_ledger.governance.membership import Membership
-from tallystick_ledger.governance.restore import encode_all
 from tallystick_ledger.records import Node, NodeDetails, NodeOperation, NodeRole
 from tallystick_ledger.signing.keys import SigningKey
 from tallystick_node.admin.key_backup import keep, keep_of
@@ -164,6 +164,16 @@ def follow_restore(layout: ClusterLayout, backup: Backup) -> None:
     # The profile's cached members file may prove changes that the ledger has lost.
     (layout.directory / file_name(layout.ledger_id)).unlink(missing_ok=True)
     _save(layout, replace(layout, nodes=tuple(map(_address_of, directories.values()))))
+
+
+def follow_move(layout: ClusterLayout, raft_id: int) -> None:
+    """Updates the cluster's own files from a moved node's settings, and restarts it if it runs."""
+    moved = _address_of(layout.node_directory(raft_id))
+    nodes = tuple(moved if node.raft_id == raft_id else node for node in layout.nodes)
+    _save(layout, now := replace(layout, nodes=nodes))
+    if stop_nodes(now, [raft_id]):
+        start_node(now, raft_id)
+        wait_answer(now, raft_id, STEP_TIMEOUT_S)
 
 
 def _address_of(directory: Path) -> NodeAddress:
@@ -293,8 +303,8 @@ def _initialise(layout: ClusterLayout, raft_id: int) -> None:
     if (directory / DATABASE_DIRECTORY).exists():
         shutil.rmtree(directory / DATABASE_DIRECTORY)  # partly initialised; no node has used it
     with _client(layout) as client:
-        if restorations := client.proofs.restorations():
-            replace_file(directory / RESTORED_FILE, encode_all(restorations).encode())
+        if restorations := agreed_restorations(client, _membership(layout, _newest(layout))):
+            replace_file(directory / RESTORED_FILE, restorations)
     initialise(directory, layout.genesis, raft_id, nodes=_newest(layout).nodes)
     keep(directory)
 

@@ -276,11 +276,14 @@ class Node:
         return self.config.membership(self.genesis, self.kernel.nodes())
 
     def _warn_of_unknown_nodes(self) -> None:
-        """Warns about configured nodes that the ledger never had, which may be typos."""
+        """Warns about configured nodes and addresses that the ledger does not have."""
         membership, own = self.membership, self.config.raft_id
         strangers = sorted(self.config.nodes.keys() - membership.known.keys())
         if strangers and own in membership.known:
             log.warning("the settings have nodes that the ledger does not", raft_ids=strangers)
+        members = membership.members.values()
+        if differing := [each.raft_id for each in members if self.config.differs_from(each)]:
+            log.warning("node.toml and the ledger have different addresses", raft_ids=differing)
 
     def _next_members(self) -> MembershipChanger:
         """Creates the component that proposes membership changes while leader."""

@@ -195,7 +195,7 @@ class NodeConfig(BaseSettings):
         listen_metrics: The host:port of the Prometheus endpoint. Disabled if unset.
         reflection: Whether to enable gRPC reflection, for tools such as grpcurl.
         nodes: The addresses of every node in the genesis, including this one, by Raft id. Entries
-            for other members are optional, and take precedence over the ledger (`peer_addresses`).
+            for other members are optional. An address in the ledger is tried first.
     """
 
     model_config: ClassVar[SettingsConfigDict] = SettingsConfigDict(
@@ -278,20 +278,20 @@ class NodeConfig(BaseSettings):
         )
 
     def peer_addresses(self, member: Member) -> tuple[str, ...]:
-        """Returns the addresses to try for a peer: from the settings, then from the ledger.
+        """Returns the addresses to try for a peer: from the ledger, then from the settings.
 
-        Either may be outdated, since a key rotation can record a new address in the ledger. Trying
-        both is safe, because keys identify nodes.
+        The settings help when the ledger cannot be updated, for example because all addresses have
+        changed at once. Trying both is safe, because keys identify nodes.
         """
         place = self.nodes.get(member.raft_id)
-        addresses = (place.peer if place else "", member.peer_address)
+        addresses = (member.peer_address, place.peer if place else "")
         return tuple(dict.fromkeys(filter(None, addresses)))
 
     def client_address(self, member: Member, connected_to: str) -> str:
         """Returns a member's client address, given the peer address at which it was reached.
 
         Another node's entry overrides the ledger only if its peer address differs and works.
-        Otherwise the entry may predate a key rotation.
+        Otherwise the entry may predate a move.
         """
         place = self.nodes.get(member.raft_id)
         if place is None:
@@ -299,6 +299,12 @@ class NodeConfig(BaseSettings):
         has_moved = place.peer == connected_to != member.peer_address
         is_own = member.raft_id == self.raft_id
         return place.client if has_moved or is_own else member.client_address
+
+    def differs_from(self, member: Member) -> bool:
+        """Returns whether the settings give a member another address than the ledger does."""
+        place = self.nodes.get(member.raft_id)
+        recorded = (member.client_address, member.peer_address)
+        return place is not None and (place.client, place.peer) != recorded
 
     def _placed(self, member: Member) -> Member:
         place = self.nodes.get(member.raft_id)

@@ -53,20 +53,21 @@ def is_connected(nodes: Nodes, raft_id: int, to: int) -> bool:
     )
 
 
-def test_an_outdated_entry_does_no_harm_and_a_new_one_wins(changeable: Nodes) -> None:
+def test_an_outdated_entry_does_no_harm_and_a_new_one_is_a_fallback(changeable: Nodes) -> None:
     nodes = grown(changeable)
     old, (client, peer) = nodes.layout.nodes[-1], free_addresses(2)
     try:
         set_entry(nodes, 1, 4, client, peer)
         nodes.start(1, 4)
         until(lambda: is_connected(nodes, 1, 4), "a connection to the ledger's address")
-        assert nodes.events(1, "the peer's address in node.toml is outdated")
+        assert nodes.events(1, "node.toml and the ledger have different addresses")
         nodes.stop(4)
         path = nodes.directory(4) / "node.toml"
         path.write_text(path.read_text().replace(old.peer, peer).replace(old.client, client))
         until(lambda: not is_connected(nodes, 1, 4), "the disconnection")
         nodes.start(4)
         until(lambda: is_connected(nodes, 1, 4), "a connection to the configured address")
+        assert nodes.events(1, "the peer is not at its recorded address")
     finally:
         nodes.put_away()
 

@@ -1,6 +1,7 @@
 """A running node rotates its keys, and the old ones stop working."""
 
 import asyncio
+import shutil
 from pathlib import Path
 
 import pytest
@@ -11,6 +12,7 @@ from typer.testing import CliRunner
 from tallystick.cli import app
 from tallystick.cli.support.options import Options
 from tallystick_admin.commands import rekey as rekeying
+from tallystick_cluster import pki
 from tallystick_node.admin.join import JOINING_FILE
 from tallystick_node.admin.key_rotation import NEXT_DIRECTORY
 from tallystick_node.admin.node_recovery import ask_by_tls
@@ -71,7 +73,8 @@ def test_who_is_connected_with_the_old_keys_does_not_stay(changeable: Nodes) -> 
     file = rekeying._make(nodes.directory(robbed))
     aside = waiting.rename(nodes.layout.directory / "aside")
     operator = Options(profile=nodes.layout.directory)
-    rekeying.sign(operator, aside / JOINING_FILE, file.fingerprint, rekey=robbed)
+    approval = rekeying.sign(operator, aside / JOINING_FILE, file.fingerprint, rekey=robbed)
+    assert not approval.is_delivered
 
     def refusing() -> set[int]:
         return {each["peer"] for each in nodes.events(robbed, "peer refuses this node")}
@@ -93,3 +96,17 @@ def test_a_newcomer_finds_nodes_that_all_have_new_keys(changeable: Nodes) -> Non
         run("rekey", nodes.directory(raft_id))
     done = CliRunner().invoke(app, ["cluster", "add", "--dir", str(nodes.layout.directory)])
     assert "Node 4 has joined" in done.stdout, (done.output, done.exception)
+
+
+def test_a_running_node_gets_its_certificate_without_the_file(
+    changeable: Nodes, tmp_path: Path
+) -> None:
+    directory, home = changeable.directory(2), changeable.layout.directory
+    run("renew", directory, "--authority", home / "authority", "--host", "balancer.example.org")
+    former, file = identity_of(directory).member, rekeying._make(directory)
+    sent = shutil.copy(directory / NEXT_DIRECTORY / JOINING_FILE, tmp_path)
+    assert run("admit", sent, file.fingerprint, "--rekey", 2, "-p", home)["delivered"]
+    until(lambda: not (directory / NEXT_DIRECTORY).exists(), "it takes its new keys")
+    changeable.settled()
+    assert identity_of(directory).member != former
+    assert "balancer.example.org" in pki.names_in(identity_of(directory).certificate_pem)

@@ -348,14 +348,14 @@ def test_a_port_that_cannot_be_opened_is_explained(
         metrics.serve_metrics(metrics.NodeMetrics(), "127.0.0.1:7601")
 
 
-def test_an_entry_overrides_the_ledger_unless_it_may_be_outdated(tmp_path: Path) -> None:
+def test_an_entry_is_a_fallback_for_the_address_in_the_ledger(tmp_path: Path) -> None:
     config = NodeConfig.load(write(tmp_path, MINIMAL))
     members = config.membership(make_genesis(node_count=2)).members
     own, entry = members[2], members[1]
     assert own.raft_id == config.raft_id
     recorded = replace(entry, client_address="ledger:1", peer_address="ledger:2")
     assert config.peer_addresses(entry) == (entry.peer_address,)
-    assert config.peer_addresses(recorded) == (entry.peer_address, "ledger:2")
+    assert config.peer_addresses(recorded) == ("ledger:2", entry.peer_address)
     assert config.client_address(recorded, entry.peer_address) == entry.client_address
     assert config.client_address(recorded, "ledger:2") == "ledger:1"
     same_peer = replace(entry, client_address="ledger:1")

@@ -4,6 +4,7 @@ The attackers are someone who finds the file, the invited provider, and whoever 
 """
 
 import os
+from contextlib import nullcontext
 from dataclasses import replace
 from pathlib import Path
 
@@ -165,8 +166,12 @@ def test_a_used_invitation_admits_nobody_else(answer: JoinFile, tmp_path: Path) 
 def test_a_certificate_never_passes_for_another_node(tmp_path: Path, host: str) -> None:
     """Clients identify a node by its TLS host name, and peers by a name like `node-1`."""
     answer = _make(INVITATION, tmp_path / "node", NodeAddresses(f"{host}:1", "node4.example:2"))
-    with pytest.raises(JoiningError, match="impersonate another node"):
+    with pytest.raises(JoiningError, match="impersonate another node") as caught:
         _check(answer, answer.fingerprint, MEMBERSHIP)
+    is_shared = host.lower().startswith(("node1", "10."))
+    assert ("--shared-host" in str(caught.value)) is is_shared
+    with nullcontext() if is_shared else pytest.raises(JoiningError, match="impersonate"):
+        _check(answer, answer.fingerprint, MEMBERSHIP, shared_host=True)
 
 
 def test_a_node_is_somewhere(tmp_path: Path) -> None:
@@ -213,7 +218,7 @@ def test_nobody_gets_the_keys_of_a_living_node_replaced_unseen(tmp_path: Path) -
     place = NodeAddresses("node2.example:7401", "node2.example:7501")
     taking = make_keys(known, tmp_path, place, NodeOperation.CHANGE)
     for named in (None, 4):
-        with pytest.raises(JoiningError, match="gives node 2 other keys"):
+        with pytest.raises(JoiningError, match="changes node 2"):
             _check(taking, taking.fingerprint, MEMBERSHIP, named)
     _check(taking, taking.fingerprint, MEMBERSHIP, 2)
     unknown = make_keys(replace(known, raft_id=7), tmp_path / "7", PLACE, NodeOperation.CHANGE)

@@ -13,7 +13,14 @@ from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.records import Members, NodeOperation, NodeRole
 from tallystick_node.admin import key_backup, previous_keys
 from tallystick_node.admin.join import JOINING_FILE, JoinFile, complete
-from tallystick_node.admin.key_rotation import NEXT_DIRECTORY, Known, adopt, new_table, settle
+from tallystick_node.admin.key_rotation import (
+    NEXT_DIRECTORY,
+    Known,
+    adopt,
+    new_table,
+    settle,
+    take_certificate,
+)
 from tallystick_node.peers.identity import NodeIdentity
 
 
@@ -117,3 +124,22 @@ def test_a_crash_leaves_no_mixture(node: Path, monkeypatch: pytest.MonkeyPatch, 
     settle(node)
     assert keys_of(node) == wanted != before
     assert not (node / NEXT_DIRECTORY).exists()
+
+
+def test_new_keys_do_not_bring_back_the_cas_of_the_day_they_were_made(node: Path) -> None:
+    table, path = new_table(node, known(node, has_keys=True)), node / "identity" / "ca.pem"
+    path.write_bytes(trusted := path.read_bytes() + pki.make_ca(now_ns=NOW_NS).certificate_pem)
+    adopt(node, table)
+    assert path.read_bytes() == trusted
+
+
+def test_only_a_trusted_certificate_for_the_staged_keys_is_taken(node: Path) -> None:
+    granted, trusted = next_keys(node), AUTHORITY.certificate_pem
+    request = (node / NEXT_DIRECTORY / "identity" / "node.pem").read_bytes()
+    save(node / NEXT_DIRECTORY, waiting := replace(granted, certificate=request))
+    foreign = pki.replace_certificate(pki.make_ca(now_ns=NOW_NS), request, 4, now_ns=NOW_NS)
+    for each in (request, foreign, NodeIdentity.load(node, 4).certificate_pem):
+        assert not take_certificate(node, each, trusted)
+        assert next_keys(node) == waiting
+    assert take_certificate(node, granted.certificate, trusted)
+    assert next_keys(node) == granted

@@ -8,7 +8,8 @@ the fingerprint and the requested certificate names are checked before an operat
 import os
 import re
 import time
-from dataclasses import replace
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Annotated
 
@@ -23,6 +24,7 @@ from tallystick.errors import ConfigurationError, InvalidArgument
 from tallystick.profile import load_profile
 from tallystick.texts.text_files import read_text, write_text
 from tallystick.transport.nodes import require_address
+from tallystick_admin.certificates import Nodes
 from tallystick_admin.commands.addresses import (
     NodeAddresses,
     host_of,
@@ -31,15 +33,19 @@ from tallystick_admin.commands.addresses import (
     settings,
 )
 from tallystick_cluster import pki
-from tallystick_cluster.agreed_membership import agreed_membership, require_proof
+from tallystick_cluster.agreed_membership import (
+    agreed_membership,
+    agreed_restorations,
+    require_proof,
+)
 from tallystick_cluster.commands.error_conversion import command_errors
+from tallystick_cluster.errors import ClusterError
 from tallystick_cluster.layout import AUTHORITY_DIRECTORY
 from tallystick_ledger.genesis import Genesis
-from tallystick_ledger.governance.membership import Membership
-from tallystick_ledger.governance.restore import encode_all
+from tallystick_ledger.governance.membership import Member, Membership
 from tallystick_ledger.ids import TimestampNs
 from tallystick_ledger.limits import MAX_RAFT_ID
-from tallystick_ledger.records import Node, NodeDetails, NodeOperation, NodeRole
+from tallystick_ledger.records import Node, NodeDetails, NodeKeys, NodeOperation, NodeRole
 from tallystick_ledger.signing.keys import SigningKey
 from tallystick_node.admin.join import FEWEST_DIGITS, JOINING_FILE, VALID_NS, JoinFile
 from tallystick_node.admin.key_backup import advice, keep
@@ -48,6 +54,7 @@ from tallystick_node.directory_sync import is_unused
 from tallystick_node.errors import JoiningError
 from tallystick_node.peers.certificates import is_good_certificate
 from tallystick_node.peers.identity import (
+    CERTIFICATE_FILE,
     COSIGNER_SEED_FILE,
     IDENTITY_DIRECTORY,
     LEDGER_SEED_FILE,
@@ -113,13 +120,7 @@ def join(
     back, and start the node.
     """
     with command_errors(invitation):
-        found, place = _read(invitation), read_place(host)
-        if place is None:
-            raise InvalidArgument(
-                f"Invalid host: {host!r}.",
-                advice="Expected a host name such as node4.example.org, or "
-                "HOST:CLIENT_PORT:PEER_PORT.",
-            )
+        found, place = read_join_file(invitation), require_place(host)
         if found.order:
             raise JoiningError(
                 f"this invitation was already used to join as node {found.raft_id}: ask an "
@@ -144,9 +145,7 @@ def admit(
     options: Options,
     file: Annotated[
         Path,
-        typer.Argument(
-            help="Join file written by `tallystick node join` or `tallystick node rekey`."
-        ),
+        typer.Argument(help="File written by `tallystick node join`, `node rekey` or `node move`."),
     ],
     fingerprint: Annotated[
         str,
@@ -168,26 +167,52 @@ def admit(
             "node."
         ),
     ] = None,
+    move: Annotated[
+        int | None, typer.Option(help="Raft ID of the existing node that gets a new address.")
+    ] = None,
+    shared_host: Annotated[
+        bool,
+        typer.Option(
+            "--shared-host",
+            help="Allow a host name that another node also has, as behind one NAT address. "
+            "Clients then cannot tell the two nodes apart by that name.",
+        ),
+    ] = False,
 ) -> None:
-    """Approve a new node, or a node's new keys, as an operator.
+    """Approve a new node, or a node's new keys or address, as an operator.
 
     The command adds the node's certificate to the file, which you then send back.
 
     If several operators must approve, the others also run this command, or `tallystick proposal
     sign`.
     """
-    found, missing = sign(options, file, fingerprint, authority, rekey=rekey)
-    addresses = found.details.addresses
-    done = f"at {addresses} may join" if found.is_new else "gets new keys"
-    signed = once_signed(missing, f"Node {found.raft_id} {done}.")
+    approval = sign(
+        options, file, fingerprint, authority, rekey=rekey, move=move, shared_host=shared_host
+    )
+    raft_id, addresses = approval.file.raft_id, approval.file.details.addresses
+    done, todo = f"at {addresses} may join", f"Send {file} back to the node's administrator."
+    if move:
+        done = f"moves to {addresses}"
+    elif approval.is_delivered:
+        done, todo = "gets new keys", "The node has received its certificate, so nothing is left."
+    elif rekey:
+        done, todo = "gets new keys", f"{todo} Until then, the other nodes reject the node."
     options.report(
-        {"raft_id": found.raft_id, "addresses": addresses, "missing_signatures": missing},
-        f"{signed} Send {file} back to the node's administrator.",
+        {
+            "raft_id": raft_id,
+            "addresses": addresses,
+            "missing_signatures": approval.missing,
+            "delivered": approval.is_delivered,
+        },
+        f"{once_signed(approval.missing, f'Node {raft_id} {done}.')} {todo}",
     )
 
 
 def remove(
-    options: Options, raft_id: Annotated[int, typer.Argument(min=1, max=MAX_RAFT_ID)]
+    options: Options,
+    raft_id: Annotated[
+        int, typer.Argument(min=1, max=MAX_RAFT_ID, help="Raft ID of the node to remove.")
+    ],
 ) -> None:
     """Permanently remove a node from the cluster. The node then shuts itself down."""
     with options.session(sends=True) as opened:
@@ -197,6 +222,21 @@ def remove(
     )
 
 
+@dataclass(frozen=True, slots=True)
+class Approval:
+    """The result of signing a join file.
+
+    Attributes:
+        file: The signed file.
+        missing: The number of operator signatures that are still missing.
+        is_delivered: Whether the node has received its new certificate over the network.
+    """
+
+    file: JoinFile
+    missing: int
+    is_delivered: bool
+
+
 def sign(
     options: Options,
     file: Path,
@@ -204,7 +244,9 @@ def sign(
     authority: Path | None = None,
     *,
     rekey: int | None = None,
-) -> tuple[JoinFile, int]:
+    move: int | None = None,
+    shared_host: bool = False,
+) -> Approval:
     """Signs the membership change in a new node's join file, and adds the node's certificate to the
     file.
 
@@ -213,28 +255,33 @@ def sign(
         file: The join file.
         fingerprint: The fingerprint received from the node's administrator.
         authority: The CA directory. Defaults to the one next to the profile.
-        rekey: The Raft ID of the node that gets new keys, or None for a new node.
-
-    Returns:
-        The parsed file, and the number of operator signatures still missing.
+        rekey: The Raft ID of the node that gets new keys, if any.
+        move: The Raft ID of the node that gets a new address, if any.
+        shared_host: Whether the node may have the same host name as another node.
 
     Raises:
         CommandFailed, TallystickError: Nothing was signed.
     """
     with command_errors(file), options.session(sends=True) as opened:
-        found = _read(file)
+        found = read_join_file(file)
         genesis, authorities, membership = ledger_of(options, opened)
         if found.genesis != genesis:
             raise JoiningError(f"the file is for another ledger, {found.genesis.ledger_id.hex()}")
-        restorations = encode_all(opened.client.proofs.restorations()).encode()
-        found = replace(found, nodes=membership.rows, restorations=restorations)
-        _check(found, fingerprint, membership, rekey)
+        found = replace(found, nodes=membership.rows)
+        _check(found, fingerprint, membership, rekey or move, shared_host=shared_host)
+        _check_move(found, membership, is_meant=move is not None)
         directory = authority or opened.directory / AUTHORITY_DIRECTORY
-        is_listed = _is_listed(found, membership)
-        certificate = _certify(found, directory, authorities, is_listed=is_listed)
-        receipt = None if is_listed else _order(opened, found)
-        write_text(file, replace(found, certificate=certificate).text)
-    return found, receipt.missing_signatures if receipt else 0
+        is_listed, member = _is_listed(found, membership), membership.members.get(found.raft_id)
+        extra = _extra_names(found, member, authorities)
+        certificate = _certify(found, directory, authorities, extra, is_listed=is_listed)
+        # First, because the node's old keys stop working once the change is in the ledger.
+        is_delivered = bool(rekey and member and _deliver(authorities, member, certificate))
+        is_recorded = is_listed and not _is_move(found, membership)
+        receipt = None if is_recorded else _order(opened, found)
+        restorations = agreed_restorations(opened.client, membership) if found.is_new else b""
+        found = replace(found, certificate=certificate, restorations=restorations)
+        write_text(file, found.text)
+    return Approval(found, receipt.missing_signatures if receipt else 0, is_delivered)
 
 
 def make_keys(
@@ -247,26 +294,30 @@ def make_keys(
     credentials = pki.create_certificate_request(
         file.raft_id, authorities=file.authorities, now_ns=time.time_ns()
     )
-    keys = directory / IDENTITY_DIRECTORY
-    pki.write_node_credentials(keys, credentials)
+    pki.write_node_credentials(directory / IDENTITY_DIRECTORY, credentials)
     create_seeds(directory)
+    return with_proposal(file, directory, place, operation)
+
+
+def with_proposal(
+    file: JoinFile, directory: Path, place: NodeAddresses, operation: NodeOperation
+) -> JoinFile:
+    """Returns the join file with a membership record for `place` and the keys in `directory`."""
+    keys = directory / IDENTITY_DIRECTORY
+    certificate = (keys / CERTIFICATE_FILE).read_bytes()
     ledger_key, cosigner_key = (
         SigningKey((keys / name).read_bytes()) for name in (LEDGER_SEED_FILE, COSIGNER_SEED_FILE)
     )
     details = NodeDetails.prove(
         file.genesis.ledger_id,
         file.raft_id,
-        credentials.transport_identity,
+        transport_identity(certificate),
         (ledger_key, cosigner_key),
         f"{place.peer} {place.client}",
     )
     role = NodeRole.VOTER if operation is NodeOperation.INVITE else None
     order = Node(operation, file.raft_id, role, details)
-    return replace(
-        file,
-        order=order.encode(os.urandom(order.nonce_bytes)),
-        certificate=credentials.certificate_pem,
-    )
+    return replace(file, order=order.encode(os.urandom(order.nonce_bytes)), certificate=certificate)
 
 
 def _make(invitation: JoinFile, directory: Path, place: NodeAddresses) -> JoinFile:
@@ -284,9 +335,16 @@ def _make(invitation: JoinFile, directory: Path, place: NodeAddresses) -> JoinFi
 
 
 def _check(
-    joining: JoinFile, fingerprint: str, membership: Membership, rekey: int | None = None
+    joining: JoinFile,
+    fingerprint: str,
+    membership: Membership,
+    existing: int | None = None,
+    *,
+    shared_host: bool = False,
 ) -> None:
     """Validates a join file's fingerprint, keys, Raft ID and addresses.
+
+    `existing` is the node that the operator means to change, or None for a new node.
 
     Raises:
         JoiningError: The file was altered, or claims another node's ID or address.
@@ -305,11 +363,11 @@ def _check(
         raise JoiningError(
             "the certificate in the file does not match the key in its membership record"
         )
-    if rekey != (None if joining.is_new else joining.raft_id):
-        what = "is for a new node" if joining.is_new else f"gives node {joining.raft_id} other keys"
+    if existing != (None if joining.is_new else joining.raft_id):
+        what = "is for a new node" if joining.is_new else f"changes node {joining.raft_id}"
         raise JoiningError(
-            f"the file {what}, which does not match --rekey. Sign it only if it came from that "
-            "node's administrator"
+            f"the file {what}, which does not match --rekey or --move. Sign it only if it came "
+            "from that node's administrator"
         )
     known = membership.known.get(joining.raft_id)
     if known is None and not joining.is_new:
@@ -328,20 +386,79 @@ def _check(
         host = host_of(each)
         is_name = _NODE_NAME.fullmatch(host) and host != pki.node_name(joining.raft_id)
         is_odd = read_place(each.rpartition(":")[0]) is None  # such as *.example.org
-        if is_name or is_odd or (host in taken and not is_loopback(host)):
+        is_shared = host in taken and not is_loopback(host)
+        if is_name or is_odd or (is_shared and not shared_host):
+            remedy = "" if is_name or is_odd else ". If the two share that host, add --shared-host"
             raise JoiningError(
                 f"the file requests a certificate for {host}, which would let the node "
-                "impersonate another node"
+                f"impersonate another node{remedy}"
             )
 
 
+def _is_move(joining: JoinFile, membership: Membership) -> bool:
+    """Returns whether the file has a member's current keys, but another address."""
+    member = membership.members.get(joining.raft_id)
+    addresses = joining.details.addresses.split(" ")
+    return (
+        member is not None
+        and _has_keys_of(joining, member)
+        and addresses != [member.peer_address, member.client_address]
+    )
+
+
+def _has_keys_of(joining: JoinFile, member: Member) -> bool:
+    return joining.details.keys == NodeKeys(
+        member.transport_identity, member.ledger_key, member.cosigner_key
+    )
+
+
+def _check_move(joining: JoinFile, membership: Membership, *, is_meant: bool) -> None:
+    """Raises `JoiningError` if a move would change keys, or was not asked for with --move."""
+    raft_id, member = joining.raft_id, membership.members.get(joining.raft_id)
+    if not is_meant:
+        if not joining.is_new and _is_move(joining, membership):
+            raise JoiningError(f"the file moves node {raft_id}: approve it with --move {raft_id}")
+    elif member is None or not _has_keys_of(joining, member):
+        raise JoiningError(
+            f"the file does not have the current keys of node {raft_id}, so it is not a move: run "
+            "`tallystick node move` again"
+        )
+    elif member.next_identity:  # the move would cancel the rotation
+        raise JoiningError(f"node {raft_id} is rotating its keys: move it afterwards")
+
+
+def _extra_names(joining: JoinFile, member: Member | None, authorities: bytes) -> list[str]:
+    """Returns the names that a member's current certificate has besides its address."""
+    former = joining.former_certificate
+    if member is None or not is_good_certificate(former, member.transport_identity, authorities):
+        return []
+    own = {pki.node_name(member.raft_id), *map(host_of, member.addresses.split())}
+    return [each for each in pki.names_in(former) if each in pki.DEFAULT_NAMES or each not in own]
+
+
+def _deliver(authorities: bytes, member: Member, certificate: bytes) -> bool:
+    """Sends a running node the certificate for its new keys. Returns whether it has taken it."""
+    try:
+        Nodes(authorities, ()).offer(member, [certificate], within_s=0)
+    except ClusterError:
+        return False
+    return True
+
+
 def _certify(
-    joining: JoinFile, directory: Path, authorities: bytes, *, is_listed: bool = False
+    joining: JoinFile,
+    directory: Path,
+    authorities: bytes,
+    extra_names: Sequence[str] = (),
+    *,
+    is_listed: bool = False,
 ) -> bytes:
     """Returns a CA-signed certificate for the joining node, issuing one if needed."""
-    if is_good_certificate(
-        joining.certificate, joining.details.keys.transport_identity, authorities
-    ):
+    hosts, key = joining.details.addresses.split(" "), joining.details.keys.transport_identity
+    names = tuple(map(host_of, hosts))
+    if is_good_certificate(joining.certificate, key, authorities) and {*names} <= {
+        *pki.names_in(joining.certificate)
+    }:
         return joining.certificate
     if not (directory / pki.CA_KEY_FILE).exists():
         raise ConfigurationError(
@@ -350,7 +467,7 @@ def _certify(
             advice="Pass the CA directory with --authority, or ask the operator who holds the CA "
             "key to sign first.",
         )
-    names = tuple(map(host_of, joining.details.addresses.split(" ")))
+    names = tuple(dict.fromkeys((*names, *extra_names)))
     try:
         ca, raft_id, asked = pki.read_ca(directory), joining.raft_id, joining.certificate
         if is_listed:  # the file may have been approved under an earlier CA
@@ -389,7 +506,21 @@ def ledger_of(options: Options, opened: Session) -> tuple[Genesis, bytes, Member
     return genesis, authorities, membership
 
 
-def _read(path: Path) -> JoinFile:
+def require_place(host: str) -> NodeAddresses:
+    """Parses a node's `--host` option, or raises `InvalidArgument`."""
+    place = read_place(host)
+    if place is None:
+        raise InvalidArgument(
+            f"Invalid host: {host!r}.",
+            advice="Expected a host name such as node4.example.org, or HOST:CLIENT_PORT:PEER_PORT.",
+        )
+    require_address(place.client)
+    require_address(place.peer)
+    return place
+
+
+def read_join_file(path: Path) -> JoinFile:
+    """Reads a join file, or raises `JoiningError` if it is corrupt or has expired."""
     found = JoinFile.parse(read_text(path, error_type=InvalidArgument))
     found.require_time(time.time_ns())
     return found

@@ -19,6 +19,7 @@ from tallystick_admin.commands.addresses import read_places, settings
 from tallystick_admin.commands.audit import open_store
 from tallystick_admin.commands.join import admit, invite, join, remove
 from tallystick_admin.commands.meet import meet
+from tallystick_admin.commands.move import move
 from tallystick_admin.commands.recover import approve, recover
 from tallystick_admin.commands.rekey import rekey
 from tallystick_admin.commands.renew import renew
@@ -167,10 +168,12 @@ def run(directory: _Directory) -> None:
     try:
         run_node(directory)
     except NodeError as error:
-        raise CommandFailed(f"{error}.", advice="See the node's log.") from error
+        raise CommandFailed(
+            f"{error}.",
+        ) from error
 
 
-for _command in (invite, join, admit, remove, rekey, meet):
+for _command in (invite, join, admit, remove, rekey, move, meet):
     app.command()(_command)
 app.command()(recover)
 app.command()(approve)

@@ -16,10 +16,12 @@ from tallystick.cli.support.output import CommandFailed, Report
 from tallystick.errors import InvalidArgument
 from tallystick.errors.missing_extras import not_installed
 from tallystick.keys.keyfile import read_key_file
+from tallystick.profile import load_profile
 from tallystick.texts.text_files import read_text, write_text
 from tallystick_cluster.commands.error_conversion import command_errors
 from tallystick_cluster.commands.progress import progress
 from tallystick_cluster.layout import ClusterLayout
+from tallystick_cluster.node_status import all_statuses
 from tallystick_ledger.errors import SavedTextError
 from tallystick_ledger.governance.node_recovery import SignedRecovery
 from tallystick_ledger.signing.keys import SigningKey
@@ -67,6 +69,13 @@ def recover(
         ),
     ] = None,
     key: _Key = None,
+    profile: Annotated[
+        Path | None,
+        typer.Option(
+            help="Client profile of the ledger, used to find the other nodes if they have all "
+            "moved or been replaced since the key backup was made."
+        ),
+    ] = None,
     as_json: _Json = False,
 ) -> None:
     """Recover a node that lost its disk, using its key backup and the same Raft ID.
@@ -86,7 +95,8 @@ def recover(
         with command_errors(directory):
             config = NodeConfig.load(directory if (directory / "node.toml").exists() else copy)
             operator = _operator(layout, key)
-            work = _recover_node(directory, copy, config, frozenset(lost or ()), operator)
+            table = _node_table(layout, profile)
+            work = _recover_node(directory, copy, config, frozenset(lost or ()), operator, table)
             missing = asyncio.run(work)
             if missing:
                 _await_operators(directory / RECOVERY_FILE, missing).print(as_json=as_json)
@@ -150,11 +160,16 @@ async def _recover_node(
     config: NodeConfig,
     lost: frozenset[int],
     operator: SigningKey | None,
+    table: bytes,
 ) -> int:
-    """Runs node recovery and returns the number of operator signatures still missing."""
+    """Runs node recovery and returns the number of operator signatures still missing.
+
+    `table` is the ledger's node table. If it is empty, the one in the key backup is used.
+    """
     identity = await asyncio.to_thread(begin, directory, copy, config.raft_id)
-    ask_among, read = partial(ask_by_tls, identity), partial(config.membership, identity.genesis)
-    membership = await find_nodes(read(identity.nodes), config.raft_id, ask_among, read)
+    ask_among = partial(ask_by_tls, identity, addresses_of=config.peer_addresses)
+    read = partial(config.membership, identity.genesis)
+    membership = await find_nodes(read(table or identity.nodes), config.raft_id, ask_among, read)
     members = membership.others(config.raft_id)
     others, ask = sorted(members.keys() - lost), partial(ask_among, members)
     path = directory / RECOVERY_FILE
@@ -172,8 +187,21 @@ async def _recover_node(
     standing = await announce(signed, others, ask)
     await asyncio.to_thread(finish, directory, identity, signed, standing)
     path.unlink()
-    _say(f"They take node {config.raft_id} back.")
+    _say(f"The other nodes have accepted the recovery of node {config.raft_id}.")
     return 0
+
+
+def _node_table(layout: ClusterLayout | None, profile: Path | None) -> bytes:
+    """Asks the ledger for its node table. Returns b"" if no node is known or responds.
+
+    The table need not be trusted, because it only says where to ask (`find_nodes`).
+    """
+    if profile is not None:
+        found = load_profile(profile)
+        statuses = all_statuses(found.trusted() or b"", found.endpoints)
+    else:
+        statuses = [] if layout is None else all_statuses(layout.ca_pem, layout.endpoints)
+    return statuses[0].nodes if statuses else b""
 
 
 def _await_operators(path: Path, missing: int) -> Report:

@@ -6,6 +6,7 @@ approve, as when a node joins (join.py).
 
 import shutil
 import time
+from dataclasses import replace
 from pathlib import Path
 from typing import Annotated, Final
 
@@ -39,7 +40,7 @@ def rekey(
 ) -> None:
     """Replace a node's keys, for example after a compromise. The node can stay running.
 
-    Send the resulting file to an operator, and replace it with the approved file that you get back.
+    Send the resulting file to an operator, who approves it with `tallystick node admit`.
     """
     layout = ClusterLayout.around(directory)
     path = directory / NEXT_DIRECTORY / JOINING_FILE
@@ -47,8 +48,7 @@ def rekey(
         file = _make(directory)
         if layout is not None:
             operator = Options(profile=layout.directory)
-            _, missing = sign(operator, path, file.fingerprint, rekey=file.raft_id)
-            if missing:
+            if sign(operator, path, file.fingerprint, rekey=file.raft_id).missing:
                 raise JoiningError(
                     "more operators must sign the key change: see `tallystick proposal list`"
                 )
@@ -59,7 +59,8 @@ def rekey(
     Report(
         {"raft_id": file.raft_id, "file": str(path), "fingerprint": file.fingerprint},
         f"Send {path} to an operator, and share the fingerprint over a separate channel, such as "
-        "by telephone. Replace the file with the one that you get back; the node does the rest.",
+        "by telephone. A running node then switches keys by itself. Otherwise, replace the "
+        "file with the one that you get back.",
         [("fingerprint", file.fingerprint)],
     ).print(as_json=as_json)
 
@@ -78,6 +79,7 @@ def _make(directory: Path) -> JoinFile:
     own = config.nodes[config.raft_id]
     until_ns = time.time_ns() + VALID_NS
     file = JoinFile(identity.genesis, config.raft_id, until_ns, b"", identity.ca_pem)
+    file = replace(file, former_certificate=identity.certificate_pem)
     answer = make_keys(file, path.parent, NodeAddresses(own.client, own.peer), NodeOperation.CHANGE)
     write_text(path, answer.text)
     return answer

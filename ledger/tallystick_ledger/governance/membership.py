@@ -72,6 +72,7 @@ class Membership:
         gone: Removed nodes, with their last keys.
         steps: The possible next membership changes. The leader writes one of these records.
         rows: The encoded node table, or empty if the membership came from another source.
+        proposed_at: The sequence number of the latest proposal about a node in `rows`, or 0.
     """
 
     members: Mapping[int, Member]
@@ -80,6 +81,7 @@ class Membership:
     gone: Mapping[int, Member] = field(default_factory=dict)
     steps: tuple[Members, ...] = ()
     rows: bytes = field(default=b"", repr=False)
+    proposed_at: int = field(default=0, repr=False, compare=False)
 
     @classmethod
     def from_genesis(cls, genesis: Genesis) -> Self:
@@ -110,7 +112,8 @@ class Membership:
             raise FieldError(f"too many nodes: a ledger can have at most {MAX_LIVING_NODES}")
         number = max(row.number for row in found)
         steps = tuple(step for row in found for step in row.steps(number + 1))
-        return replace(cls._of(map(Member.from_row, found), number, steps), rows=rows)
+        membership = cls._of(map(Member.from_row, found), number, steps)
+        return replace(membership, rows=rows, proposed_at=max(row.ordered_at for row in found))
 
     @classmethod
     def _of(cls, nodes: Iterable[Member], number: int, steps: tuple[Members, ...]) -> Self:
@@ -156,6 +159,14 @@ class Membership:
                 row = replace(row, addresses=addresses)
             found[raft_id] = row
         return b"".join(row.encode() for _, row in sorted(found.items()))
+
+    @property
+    def revision(self) -> tuple[int, int]:
+        """A value that increases with every change to the node table, including addresses.
+
+        It is (0, 0) until the first change.
+        """
+        return self.number, self.proposed_at
 
     @property
     def known(self) -> dict[int, Member]:

@@ -76,6 +76,8 @@ class JoinFile:
         certificate: The joining node's PEM certificate. Self-signed before `admit`.
         restorations: The ledger's RESTORED file, if any, from `admit`. Peers reject a node that
             lacks it.
+        former_certificate: An existing node's current certificate. Its extra host names, such as a
+            load balancer's, are carried over to the new one.
     """
 
     genesis: Genesis
@@ -86,6 +88,7 @@ class JoinFile:
     order: bytes = field(default=b"", repr=False)
     certificate: bytes = field(default=b"", repr=False)
     restorations: bytes = field(default=b"", repr=False)
+    former_certificate: bytes = field(default=b"", repr=False)
 
     @property
     def text(self) -> str:
@@ -103,6 +106,8 @@ class JoinFile:
         }
         if self.restorations:
             content["restorations"] = to_base64(self.restorations)
+        if self.former_certificate:
+            content["former_certificate"] = self.former_certificate.decode("ascii")
         return json.dumps(content | {"checksum": _checksum(content)}, indent=1) + "\n"
 
     @classmethod
@@ -121,6 +126,7 @@ class JoinFile:
                 _bytes(content["order"]),
                 content["certificate"].encode("ascii"),
                 _bytes(content.get("restorations", "")),
+                content.get("former_certificate", "").encode("ascii"),
             )
             Membership.from_rows(found.genesis, found.nodes)
         except (LedgerError, ValueError, LookupError, TypeError, AttributeError) as error:
@@ -207,7 +213,8 @@ def complete(directory: Path) -> None:
     if not is_good_certificate(joining.certificate, own, authorities):
         raise JoiningError(
             f"this node has not been admitted yet: send {path} to an operator, and replace it "
-            "with the file that they return"
+            "with the file that they return. If the CA was replaced after the invitation, also "
+            f"copy the operator's ca.pem to {keys}"
         )
     if joining.restorations:
         replace_file(directory / RESTORED_FILE, joining.restorations)

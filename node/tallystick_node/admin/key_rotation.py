@@ -2,7 +2,8 @@
 
 `tallystick node rekey` generates keys in `next/`, along with a join file for the operators
 (join.py). The operators sign the proposal that assigns the keys, and a certificate. The node checks
-every second whether the file has been returned, and switches keys in either of two cases:
+every second whether the certificate has arrived, over the network (`take_certificate`) or in the
+returned file, and switches keys in either of two cases:
 
 1. The ledger has assigned the new keys, and a majority of the previous membership has signed the
    change. Until then, peers keep using existing connections for `OLD_KEYS_S`. If a peer rejects the
@@ -86,6 +87,25 @@ def new_table(directory: Path, known: Known) -> bytes:
     return b"".join((changed if row is own else row).encode() for row in rows)
 
 
+def take_certificate(directory: Path, certificate: bytes, authorities: bytes) -> bool:
+    """Saves a CA-signed certificate for the staged keys. Returns False for any other certificate.
+
+    Raises:
+        OSError: The join file cannot be written.
+    """
+    path = directory / NEXT_DIRECTORY / JOINING_FILE
+    try:
+        joining = JoinFile.parse(path.read_text(encoding="utf-8", errors="replace"))
+        key = joining.details.keys.transport_identity
+    except (FileNotFoundError, JoiningError):
+        return False
+    if not is_good_certificate(certificate, key, authorities):
+        return False
+    if not is_good_certificate(joining.certificate, key, authorities):
+        replace_file(path, replace(joining, certificate=certificate).text.encode())
+    return True
+
+
 def adopt(directory: Path, table: bytes) -> None:
     """Switches a stopped node to its staged keys and the table from `new_table`.
 
@@ -95,6 +115,8 @@ def adopt(directory: Path, table: bytes) -> None:
     taken = directory / NEXT_DIRECTORY
     joining = JoinFile.parse((taken / JOINING_FILE).read_text(encoding="utf-8"))
     replace_file(taken / IDENTITY_DIRECTORY / CERTIFICATE_FILE, joining.certificate)
+    authorities = Path(IDENTITY_DIRECTORY, CA_CERTIFICATE_FILE)  # they may have changed meanwhile
+    replace_file(taken / authorities, (directory / authorities).read_bytes())
     replace_file(taken / NODES_FILE, table)
     put_aside(directory)
     replace_file(taken / _TAKEN_FILE, b"")

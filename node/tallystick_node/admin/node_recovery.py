@@ -123,7 +123,7 @@ async def find_nodes(
         for answer in answers:
             with suppress(struct.error, ValueError, LedgerError, ConfigError):
                 if isinstance(answer, bytes) and (table := Standing.decode(answer).nodes):
-                    newest = max(newest, read(table), key=lambda each: each.number)
+                    newest = max(newest, read(table), key=lambda each: each.revision)
         if newest is membership:
             return membership
         membership = newest
@@ -229,7 +229,8 @@ async def _ask_all(others: Collection[int], request: bytes, ask: Ask) -> dict[in
     if silent:
         raise RecoveryRefusedError(
             f"{'; '.join(silent)}. Recovery requires a response from every other node. If they "
-            "are running, this node's certificate may be expired or from a replaced CA: run "
+            "have moved or left, pass the ledger's profile with --profile. If they are running, "
+            "this node's certificate may be expired or from a replaced CA: run "
             "`tallystick node renew NODE --authority CA` on the new directory, and try again. If "
             f"a majority of the nodes is lost, {BACK_UP}"
         )
@@ -239,10 +240,27 @@ async def _ask_all(others: Collection[int], request: bytes, ask: Ask) -> dict[in
 
 
 async def ask_by_tls(
-    identity: NodeIdentity, others: Mapping[int, Member], peer: int, request: bytes
+    identity: NodeIdentity,
+    others: Mapping[int, Member],
+    peer: int,
+    request: bytes,
+    addresses_of: Callable[[Member], tuple[str, ...]] = lambda member: (member.peer_address,),
 ) -> bytes:
-    """Sends a recovery request to a peer over mutual TLS and returns the response."""
-    async with channel_to(identity, peer, others[peer].peer_address) as channel:
+    """Sends a recovery request to a peer over mutual TLS and returns the response.
+
+    The peer's addresses are tried in order.
+    """
+    reasons = []
+    for address in addresses_of(others[peer]):
+        try:
+            return await _ask_at(identity, peer, address, request)
+        except PeerUnreachableError as error:
+            reasons.append(f"{address}: {error}")
+    raise PeerUnreachableError("; ".join(reasons) or "its address is unknown")
+
+
+async def _ask_at(identity: NodeIdentity, peer: int, address: str, request: bytes) -> bytes:
+    async with channel_to(identity, peer, address) as channel:
         call: aio.UnaryUnaryMultiCallable[bytes, bytes]
         call = channel.unary_unary(f"/{SERVICE}/{RECOVER}")
         try:

@@ -6,6 +6,7 @@ Anyone may offer a certificate; the sender's identity does not matter. A node ac
    node then trusts that CA as well.
 2. A certificate for its own key that is signed by a trusted CA, names the same hosts as the current
    one and expires later.
+3. A certificate for the keys that `tallystick node rekey` has staged, signed by a trusted CA.
 
 An operator can thus rotate the CA and renew all certificates without copying files to each machine.
 CAs that operators have retired are removed from the node's file (`drop`). Each change is also
@@ -25,6 +26,7 @@ from cryptography.hazmat.primitives.serialization import Encoding
 
 from tallystick_ledger.governance.members_file import History
 from tallystick_node.admin.key_backup import refresh_certificates
+from tallystick_node.admin.key_rotation import take_certificate
 from tallystick_node.directory_sync import replace_file
 from tallystick_node.limits import MEMBERS_CHECK_S
 from tallystick_node.peers.certificates import (
@@ -98,7 +100,9 @@ class CertificateUpdates:
         identity, pem = self._identity, offered.public_bytes(Encoding.PEM)
         key, authorities = identity.member.transport_identity, trusted_authorities(identity)
         now = x509.load_pem_x509_certificate(current_certificate(identity))
-        if offered == now:
+        if offered == now or take_certificate(
+            identity.certificate_path.parent.parent, pem, authorities
+        ):
             return True
         is_newer = offered.not_valid_after_utc > now.not_valid_after_utc
         has_begun = offered.not_valid_before_utc.timestamp() <= time.time()

@@ -58,12 +58,13 @@ class Connections(Transport):
         )
         self._given = self._told  # supplied by an operator, in the node's directory
         self._teller = 0
+        self._reported: dict[int, Membership] = {}  # each peer's own node table
         self._is_closed = False
         self._lineage = lineage = RestoreEpoch(identity, vitals(), membership, operators)
         pins, certificates = Incarnations(store), LinkCertificates(identity)
         self._proofs = Handshakes(identity, membership)
         super().__init__(
-            identity, certificates, self._proofs, lineage, config.peer_addresses, pins, events
+            identity, certificates, self._proofs, lineage, self._addresses, pins, events
         )
         self._open_lanes = InboundStreams((), lineage, pins, self.call_back)
         self._recoveries = Recoveries(
@@ -104,6 +105,7 @@ class Connections(Transport):
             self._staying |= leaving
             self._await_departure(leaving, self._vitals().last_index)
         self._membership = membership
+        self._reported.clear()  # the next probes report what is still newer
         if self._teller in membership.gone:
             self._told = membership  # the removed peer may have reported malicious nodes
         self._recoveries.change_members(membership)
@@ -123,23 +125,36 @@ class Connections(Transport):
     async def ask_vitals(self, peer: int) -> bytes | None:
         """Probes a peer, and connects to members that joined while this node was offline.
 
-        One of those may be the leader. A peer cannot override what the local log says about a node.
+        One of those, or one that moved, may be the leader. A peer cannot override what the local
+        log says about a node.
         """
         answer = await super().ask_vitals(peer)
         vitals = HealthProbe.decode(answer or b"")
-        if vitals is not None and vitals.nodes and vitals.nodes != self._told.rows:
+        if vitals is not None and vitals.nodes and vitals.nodes != self._membership.rows:
             with suppress(LedgerError, ConfigError):
                 told = self._config.membership(self._identity.genesis, vitals.nodes)
-                if told.number > self._membership.number:
+                is_news = told.number > self._membership.number and told.rows != self._told.rows
+                if is_news:
                     self._told, self._teller = told, peer
+                if is_news or told != self._reported.get(peer):
+                    self._reported[peer] = told
                     self._connect()
                     self.start()
         return answer
 
     def _tell_vitals(self) -> HealthProbe:
-        return replace(
-            self._vitals(), nodes=self._membership.rows if self._membership.number else b""
-        )
+        membership = self._membership
+        return replace(self._vitals(), nodes=membership.rows if any(membership.revision) else b"")
+
+    def _addresses(self, member: Member) -> tuple[str, ...]:
+        """Returns the addresses to try for a peer, ending with any that newer node tables list."""
+        revision = self._membership.revision
+        newer = [
+            table.known[member.raft_id].peer_address
+            for table in (self._given, *self._reported.values())
+            if member.raft_id in table.known and table.revision > revision
+        ]
+        return tuple(dict.fromkeys(filter(None, (*self._config.peer_addresses(member), *newer))))
 
     def _connect(self) -> None:
         membership, own = self._membership, self._identity.raft_id

@@ -84,7 +84,7 @@ class Standing:
         last_index: The peer's last log index.
         restorations: The ledger's restorations, in the format of the `RESTORED` file.
         quorum: The number of operators that must sign.
-        nodes: The node table, if the membership has changed since the genesis.
+        nodes: The node table, if it has changed since the genesis.
     """
 
     number: int
@@ -183,7 +183,7 @@ class Recoveries:
             *self._witness.log_position(),
             encode_all(self._identity.restorations),
             self._operators.quorum(),
-            self._membership.table if self._membership.number else b"",
+            self._membership.table if any(self._membership.revision) else b"",
         ).encode()
 
     async def _take(self, peer: int, request: bytes) -> None:
@@ -229,8 +229,8 @@ class Recoveries:
             yield ("the recovery is for a different node")
         if recovery.incarnations.keys() != self._membership.members.keys():
             yield (
-                "the membership has changed since the recovery was signed: ask the operators to "
-                "sign a new one"
+                "the nodes disagree on the membership, or it has changed since the recovery was "
+                "signed: wait until any new node has caught up, and run the command again"
             )
         if not 0 < recovery.until_ns - self._witness.now().clock_ns <= VALID_NS + _TOLERANCE_NS:
             yield ("the recovery has expired: ask the operators to sign a new one")

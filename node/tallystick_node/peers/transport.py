@@ -119,9 +119,12 @@ class Transport:
             task.cancel()
 
     def change_peers(self, peers: Collection[Member]) -> None:
-        """Adds and removes streams to match `peers`. Call `start` to connect new ones."""
-        addresses = {peer.raft_id: self._addresses_of(peer) for peer in peers}
-        self._drop(lambda lane: addresses.get(lane.peer) != lane.addresses)
+        """Adds and removes streams to match `peers`. Call `start` to connect new ones.
+
+        A new address applies from the next connection on, so a peer stays connected until it moves.
+        """
+        raft_ids = {peer.raft_id for peer in peers}
+        self._drop(lambda lane: lane.peer not in raft_ids)
         self._add(peers)
 
     def end_keys(self, raft_ids: Collection[int]) -> None:
@@ -148,6 +151,7 @@ class Transport:
                         peer.raft_id, lane, addresses, limit, *self._shared
                     )
                 if place in self._lanes:
+                    self._lanes[place].addresses = addresses or self._lanes[place].addresses
                     self._lanes[place].expect(peer)
 
     def send(self, to: int, frame: bytes, *, bulk: bool) -> None:
@@ -269,7 +273,7 @@ class PeerStream:
         """Connects and reconnects until cancelled."""
         while True:
             closed_s = self._closed_s
-            for address in sorted(self.addresses, key=lambda each: each != self.connected_to):
+            for address in filter(None, dict.fromkeys((self.connected_to, *self.addresses))):
                 self.address = address
                 try:
                     await self._serve()
@@ -330,7 +334,9 @@ class PeerStream:
             try:
                 hello = await greeting
             except PeerRefusalError as error:
-                if error.refusal == Refusal.UNKNOWN_PEER or self._may_answer(way):
+                # Any other address may be one that the peer gave up along with stolen keys.
+                is_recorded = self.address == self.addresses[0]
+                if (error.refusal == Refusal.UNKNOWN_PEER and is_recorded) or self._may_answer(way):
                     raise
                 raise _PeerMismatchError(_OTHER_KEY) from error
             if not self._may_answer(way):
@@ -353,7 +359,7 @@ class PeerStream:
     async def _use(self, way: OutboundConnection | GrpcStream) -> None:
         if self.address not in {self.addresses[0], self.connected_to}:
             _log.warning(
-                "the peer's address in node.toml is outdated", peer=self.peer, using=self.address
+                "the peer is not at its recorded address", peer=self.peer, using=self.address
             )
         self._way, self.connected_to = way, self.address
         self._warned.clear()

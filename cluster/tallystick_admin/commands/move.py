@@ -1,0 +1,161 @@
+"""`tallystick node move`: changes a node's address in the ledger, its certificate and its settings.
+
+The ledger's node table is where peers and clients look an address up. A move is a CHANGE proposal
+with the node's current keys, so it needs no membership change. For a local cluster, the command
+does everything. Otherwise it writes a file for an operator to approve, as when a node joins
+(join.py), and finishes when it is run again with the approved file.
+"""
+
+import time
+from contextlib import suppress
+from dataclasses import replace
+from pathlib import Path
+from typing import Annotated, Final
+
+import tomlkit
+import typer
+
+from tallystick.cli.support.options import JsonOption, Options
+from tallystick.cli.support.output import Report
+from tallystick.errors import InvalidArgument
+from tallystick.errors.missing_extras import not_installed
+from tallystick.texts.text_files import read_text, write_text
+from tallystick_admin.commands.addresses import NodeAddresses, host_of, is_loopback
+from tallystick_admin.commands.join import read_join_file, require_place, sign, with_proposal
+from tallystick_cluster.commands.error_conversion import command_errors
+from tallystick_cluster.layout import ClusterLayout
+from tallystick_ledger.records import NodeOperation
+from tallystick_node.admin.join import VALID_NS, JoinFile
+from tallystick_node.admin.key_backup import keep
+from tallystick_node.admin.key_rotation import NEXT_DIRECTORY
+from tallystick_node.config import CONFIG_FILE, NodeConfig
+from tallystick_node.directory_sync import replace_file
+from tallystick_node.errors import JoiningError
+from tallystick_node.peers.certificates import is_good_certificate
+from tallystick_node.peers.identity import NodeIdentity
+
+MOVE_FILE: Final = "move.json"
+
+
+def move(
+    directory: Annotated[Path, typer.Argument(help="Data directory of the node.")],
+    host: Annotated[
+        str,
+        typer.Option(
+            help="New address at which other nodes and clients reach this node: a host such as "
+            "node2.example.org, or HOST:CLIENT_PORT:PEER_PORT.",
+        ),
+    ],
+    as_json: JsonOption = False,
+) -> None:
+    """Give a node a new host name or new ports, and tell the other nodes through the ledger.
+
+    Send the resulting file to an operator, replace it with the approved file that you get back, and
+    run the command again. Requires rules version 3.
+    """
+    layout, place, path = (
+        ClusterLayout.around(directory),
+        require_place(host),
+        directory / MOVE_FILE,
+    )
+    if layout is not None and not is_loopback(host_of(place.client)):
+        raise InvalidArgument(
+            f"Invalid host for a node of a local cluster: {host!r}.",
+            advice="Expected a loopback address and two ports, such as 127.0.0.1:7402:7502.",
+        )
+    with command_errors(directory):
+        config = NodeConfig.load(directory)
+        identity = NodeIdentity.load(directory, config.raft_id)
+        file = _request(identity, directory, place)
+        if layout is not None:
+            approval = sign(
+                Options(profile=layout.directory), path, file.fingerprint, move=file.raft_id
+            )
+            if approval.missing:
+                raise JoiningError("more operators must sign: see `tallystick proposal list`")
+            file = approval.file
+        if not file.nodes:  # `node admit` adds the node table
+            Report(
+                {"raft_id": file.raft_id, "file": str(path), "fingerprint": file.fingerprint},
+                f"Send {path} to an operator, and share the fingerprint over a separate channel. "
+                "Replace the file with the one that you get back, and run this command again.",
+                [("fingerprint", file.fingerprint)],
+            ).print(as_json=as_json)
+            return
+        _install(file, identity, config, place)
+        if layout is not None:
+            _restart(layout, file.raft_id)
+        path.unlink()
+    todo = "" if layout else " Stop the node, and start it at that address."
+    Report(
+        {"raft_id": file.raft_id, "client": place.client, "peer": place.peer},
+        f"Node {file.raft_id} has the address {place.client}.{todo} Update the endpoints in "
+        "client profiles, and save the key backup again.",
+    ).print(as_json=as_json)
+
+
+def _request(identity: NodeIdentity, directory: Path, place: NodeAddresses) -> JoinFile:
+    """Returns the file that asks for a move to `place`, and writes it unless it exists."""
+    if (directory / NEXT_DIRECTORY).exists():
+        raise JoiningError("the node is rotating its keys: move it afterwards")
+    path, key = directory / MOVE_FILE, identity.member.transport_identity
+    if path.exists():
+        try:
+            found = read_join_file(path)
+        except JoiningError as error:
+            raise JoiningError(f"{path}: {error}, or delete the file to start again") from error
+        details = found.details
+        is_own = found.genesis == identity.genesis and details.keys.transport_identity == key
+        if is_own and details.addresses == f"{place.peer} {place.client}":
+            return found
+        if found.nodes:
+            raise JoiningError(
+                f"{path} approves another move, of node {found.raft_id} to {details.addresses}. "
+                "Pass that address, or delete the file"
+            )
+    until_ns = time.time_ns() + VALID_NS
+    file = JoinFile(identity.genesis, identity.raft_id, until_ns, b"", identity.ca_pem)
+    file = replace(file, former_certificate=identity.certificate_pem)
+    file = with_proposal(file, directory, place, NodeOperation.CHANGE)
+    write_text(path, file.text)
+    return file
+
+
+def _install(
+    file: JoinFile, identity: NodeIdentity, config: NodeConfig, place: NodeAddresses
+) -> None:
+    """Installs an approved move's certificate, and updates the settings and the key backup."""
+    directory, old = config.directory, config.nodes[config.raft_id]
+    key = identity.member.transport_identity
+    if not is_good_certificate(file.certificate, key, identity.ca_pem):
+        raise JoiningError("the certificate in the file is not signed by a CA that the node trusts")
+    settings = tomlkit.parse(read_text(directory / CONFIG_FILE, error_type=InvalidArgument))
+    own = settings.setdefault("nodes", {}).setdefault(str(config.raft_id), {})
+    for name, before, after in (
+        ("client", old.client, place.client),
+        ("peer", old.peer, place.peer),
+    ):
+        own[name] = after
+        if (listen := settings.get(f"listen_{name}")) is not None:
+            settings[f"listen_{name}"] = _listen_address(str(listen), before, after)
+    replace_file(identity.certificate_path, file.certificate)
+    write_text(directory / CONFIG_FILE, settings.as_string())
+    with suppress(OSError):  # a system service may be restricted to its own directory
+        keep(directory)
+
+
+def _listen_address(listen: str, before: str, after: str) -> str:
+    """Returns the address to listen on after a move. A mapped port stays as it is."""
+    host, _, port = listen.rpartition(":")
+    if port != before.rpartition(":")[2]:
+        return listen
+    new_host, _, new_port = after.rpartition(":")
+    return f"{new_host if listen == before else host}:{new_port}"
+
+
+def _restart(layout: ClusterLayout, raft_id: int) -> None:
+    try:
+        from tallystick_cluster.membership import follow_move  # noqa: PLC0415 - of another extra
+    except ModuleNotFoundError as error:
+        raise not_installed("A cluster on this machine", error, "cluster") from error
+    follow_move(layout, raft_id)

@@ -1,0 +1,92 @@
+"""`tallystick node move` changes a node's address in one place, and everybody else follows."""
+
+import shutil
+from pathlib import Path
+
+import pytest
+from tests.campaign.operator_actions import CommandError, run
+from tests.cluster.nodes import Nodes, until
+from tests.cluster.test_joining import pay
+from tests.cluster.test_moved_nodes import is_connected
+
+from tallystick.profile import FILE_NAME, write_profile
+from tallystick_admin.commands.move import MOVE_FILE, _listen_address
+from tallystick_cluster import pki
+from tallystick_cluster.layout import CLUSTER_FILE, ClusterLayout, free_addresses
+from tallystick_cluster.manage import kill_node, stop_nodes
+from tallystick_node.admin.key_backup import keep
+from tallystick_node.config import NodeConfig
+from tallystick_node.peers.identity import NodeIdentity
+
+
+def new_host(name: str = "127.0.0.1") -> str:
+    return ":".join([name, *(each.rpartition(":")[2] for each in free_addresses(2))])
+
+
+@pytest.mark.parametrize(
+    ("listen", "expected"),
+    [("0.0.0.0:7401", "0.0.0.0:7402"), ("old:7401", "new:7402"), ("0.0.0.0:9000", "0.0.0.0:9000")],
+)
+def test_the_listen_address_follows_unless_its_port_is_mapped(listen: str, expected: str) -> None:
+    assert _listen_address(listen, "old:7401", "new:7402") == expected
+
+
+@pytest.mark.cluster
+@pytest.mark.thorough
+def test_an_operator_elsewhere_approves_a_move(changeable: Nodes, tmp_path: Path) -> None:
+    nodes, home, host = changeable, changeable.layout.directory, new_host("localhost")
+    directory, aside = nodes.directory(2), tmp_path / CLUSTER_FILE
+    settings = directory / "node.toml"
+    settings.write_text(f"# rack 7\n{settings.read_text()}")
+    run("node", "renew", directory, "--authority", home / "authority", "--host", "lb.example.org")
+    keys = NodeIdentity.load(directory, 2).member
+    write_profile(
+        home / FILE_NAME, endpoints=tuple(nodes.layout.endpoints), key="keys/operator.key"
+    )
+    (home / CLUSTER_FILE).rename(aside)  # the node is now on a machine of its own
+    try:
+        asked = run("node", "move", directory, "--host", host)
+        assert run("node", "move", directory, "--host", host) == asked
+        admit = ("node", "admit", asked["file"], asked["fingerprint"], "-p", home)
+        for wrong, why in (
+            ([], "--move"),
+            (["--rekey=2"], "with --move 2"),
+            (["--move=3"], "node 2"),
+        ):
+            with pytest.raises(CommandError, match=why):
+                run(*admit, *wrong)
+        run(*admit, "--move=2")
+        pay(nodes)
+        assert is_connected(nodes, 1, 2), "the node takes part until it has moved"
+        with pytest.raises(CommandError, match="approves another move"):
+            run("node", "move", directory, "--host", new_host())
+        moved = run("node", "move", directory, "--host", host)
+    finally:
+        aside.rename(home / CLUSTER_FILE)
+    nodes.stop(2)
+    until(lambda: not is_connected(nodes, 1, 2), "the disconnection")
+    nodes.start(2)
+    until(lambda: is_connected(nodes, 1, 2) and is_connected(nodes, 3, 2), "the new address")
+    assert NodeConfig.load(directory).nodes[2].client == moved["client"]
+    assert settings.read_text().startswith("# rack 7\n")
+    assert not (directory / MOVE_FILE).exists()
+    identity = NodeIdentity.load(directory, 2)
+    assert identity.member == keys
+    assert {"localhost", "lb.example.org"} <= {*pki.names_in(identity.certificate_pem)}
+
+
+@pytest.mark.cluster
+@pytest.mark.thorough
+def test_a_stopped_node_and_old_saved_keys_find_nodes_that_have_moved(changeable: Nodes) -> None:
+    home, lost = changeable.layout.directory, changeable.directory(3)
+    saved = shutil.copytree(keep(lost), home / "saved")
+    changeable.stop(3)
+    run("node", "move", changeable.directory(1), "--host", new_host())
+    stop_nodes(changeable.layout, [2])  # so that node 3 may have to follow node 1
+    run("cluster", "up", "--dir", home)
+    until(lambda: is_connected(changeable, 3, 1), "node 3 has found node 1")
+
+    run("node", "move", changeable.directory(2), "--host", new_host())
+    kill_node(ClusterLayout.open(home), 3)
+    shutil.rmtree(lost)
+    assert run("node", "recover", lost, "--keep", saved)["nodes"] == 3
