@@ -17,16 +17,24 @@ restarts it. At the end all nodes are stopped, and their stores must show
 4. an envelope first sent after an acknowledgement has a higher sequence number than it.
 
 All of this traffic is valid, so a rejection also counts as a fault.
+
+    python -m tests.campaign --operations 30
+
+runs operator actions instead of kills (operations.py).
 """
 
 import argparse
+import json
 import logging
 import os
 import sys
 import tempfile
+from dataclasses import asdict
 from pathlib import Path
 
 from tests.campaign.changes import run_changes
+from tests.campaign.operations import run_operations
+from tests.campaign.operator_actions import ACTIONS
 from tests.campaign.run import ClientKind, run_campaign
 
 
@@ -43,10 +51,17 @@ def main() -> int:
     parser.add_argument(
         "--changes", action="store_true", help="nodes join and leave; each kill comes meanwhile"
     )
+    parser.add_argument("--operations", type=int, help="run this many operator actions instead")
+    parser.add_argument("--only", nargs="+", choices=ACTIONS, default=ACTIONS, help="which actions")
     parser.add_argument("--dir", type=Path, help="where; a new directory here by default")
     arguments = parser.parse_args()
     logging.basicConfig(level=logging.INFO, format="%(asctime)s %(message)s")
     directory = arguments.dir or Path(tempfile.mkdtemp(prefix="tallystick-kill-", dir=Path.cwd()))
+    if arguments.operations:
+        count, seed = arguments.operations, arguments.seed
+        result = run_operations(directory, count=count, seed=seed, deck=arguments.only)
+        sys.stdout.write(json.dumps(asdict(result), indent=2) + os.linesep)
+        return 1 if result.faults else 0
     if arguments.changes:
         findings = run_changes(directory, kills=arguments.kills, seed=arguments.seed)
     else:

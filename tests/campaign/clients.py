@@ -9,6 +9,7 @@ import random
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Final, Protocol
 
 import grpc
@@ -115,11 +116,19 @@ class SdkClient:
     """
 
     def __init__(
-        self, layout: ClusterLayout, traffic: Traffic, witness: AcknowledgementLog
+        self,
+        layout: ClusterLayout,
+        traffic: Traffic,
+        witness: AcknowledgementLog,
+        profile: Path | None = None,
     ) -> None:
         self._witness = witness
         self._traffic = traffic
-        self._client = AsyncClient(layout.endpoints, layout.genesis, tls=layout.ca_pem)
+        self._client = (
+            AsyncClient(layout.endpoints, layout.genesis, tls=layout.ca_pem)
+            if profile is None
+            else AsyncClient.from_profile(profile)
+        )
         self._receipts: list[tuple[bytes, Receipt]] = []
         self.looked_up = 0
 
