@@ -294,6 +294,7 @@ def _owe(world: World) -> None:
 
 
 @pytest.mark.parametrize("seed", [1, pytest.param(2, marks=pytest.mark.thorough)])
+@pytest.mark.thorough
 def test_typed_said_and_done_agree(worlds: Callable[[int], World], seed: int) -> None:
     world = worlds(seed)
     own = next(iter(world.units))

@@ -52,6 +52,7 @@ async def test_an_answer_may_be_silent_for_minutes(
     assert (row.status, row.captured) == (HoldStatus.CAPTURED, 30)
 
 
+@pytest.mark.thorough
 async def test_a_real_timer_keeps_the_hold(
     market: Market, reserve: Callable[..., Reservation], monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -86,6 +86,7 @@ def test_the_same_wheel_would_not_bring_the_core(
     assert advice().endswith("reinstall Tallystick from source.")
 
 
+@pytest.mark.thorough
 def test_commands_of_a_node_need_no_package_of_another_extra() -> None:
     """A machine that only runs a node has just `tallystick[node]` installed."""
     program = (

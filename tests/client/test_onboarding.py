@@ -98,6 +98,7 @@ def test_loading_signs_nobody_up(tmp_path: Path) -> None:
 @pytest.mark.parametrize("step", [0, 1])
 @pytest.mark.parametrize("manner", [Manner.COMMIT_AND_HANG, Manner.HANG], ids=["done", "not done"])
 @pytest.mark.parametrize("hours_later", [0, 1])
+@pytest.mark.thorough
 async def test_a_crash_at_any_point_is_mended_by_the_next_call(
     market: Market,
     operator: AsyncClient,

@@ -162,6 +162,7 @@ def test_operators_see_which_node_they_invite(run: Run, cluster: FakeCluster) ->
     assert left["missing"] == 1, "its one signature is enough by now, but somebody has to sign"
 
 
+@pytest.mark.thorough
 def test_a_node_that_is_away_or_old_is_named(
     run: Run, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:

@@ -154,6 +154,7 @@ async def test_a_fork_waits_once_for_a_loop_that_is_blocked(
     assert all(pool.has_let_go for pool in pools)
 
 
+@pytest.mark.thorough
 async def test_a_fork_during_a_call_is_told_to_the_child(cluster: FakeCluster) -> None:
     node = cluster.nodes[0]
     node.gate = asyncio.Event()

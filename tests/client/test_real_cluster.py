@@ -366,6 +366,7 @@ def test_a_record_is_proved_by_all_nodes_and_checked_offline(
     assert run("checkpoint", str(watched), *cluster).exit_code == 6
 
 
+@pytest.mark.thorough
 async def test_callers_do_not_notice_that_the_leader_is_killed(
     layout: ClusterLayout, accounts: Accounts
 ) -> None:

@@ -110,6 +110,9 @@ async def _tell(directory: Path) -> Story:
     return story
 
 
+pytestmark = pytest.mark.thorough
+
+
 @pytest.fixture(scope="module")
 def told(tmp_path_factory) -> Story:
     return asyncio.run(_tell(tmp_path_factory.mktemp("crossings")))

@@ -123,6 +123,7 @@ def test_a_day_that_cannot_be_is_refused(change: dict[str, object]) -> None:
         make_plan(arrivals, (ClientWeight(1, 1),), seed=1)
 
 
+@pytest.mark.thorough
 def test_both_books_have_what_is_sold(books: Books) -> None:
     assert len({each.bundled for each in PRICE_LISTS}) == 2
     for of in PRICE_LISTS:

@@ -206,6 +206,7 @@ def test_any_schedule_is_safe_and_its_end_is_agreement(seed: int) -> None:
         assert entries.get(place, payload) == payload
 
 
+@pytest.mark.thorough
 def test_schedules_reach_the_hard_cases() -> None:
     """Chaos that never loses a leader or overwrites a log would prove nothing."""
     terms, committed, fetched, replaced = 0, 0, 0, 0

@@ -57,6 +57,7 @@ LATER = {
 }
 
 
+@pytest.mark.thorough
 def test_200_random_blocks_agree() -> None:
     tally = Tally()
     for seed in SHORT_LEDGERS:

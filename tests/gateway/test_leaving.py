@@ -42,6 +42,7 @@ async def test_a_client_that_leaves_stops_the_model_and_pays_for_what_was_made(
     assert place.earned == PROMPT_TOKENS * INPUT + 20 * OUTPUT
 
 
+@pytest.mark.thorough
 async def test_a_non_streaming_call_that_times_out_pays_only_its_prompt(
     place: Place,
 ) -> None:

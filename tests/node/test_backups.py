@@ -383,6 +383,7 @@ async def test_a_ledger_that_lives_is_not_given_up(
     assert not (backup.directory / RESTORED_FILE).exists()
 
 
+@pytest.mark.thorough
 async def test_a_node_with_another_log_adds_nothing(tmp_path: Path) -> None:
     """Two nodes share a genesis but never met, so the second one's log is fabricated."""
     layout = create_cluster(tmp_path / "cluster", node_count=1, now_ns=time.time_ns())

@@ -36,6 +36,7 @@ def pour(port: int, authority: bytes, data: bytes) -> None:
                 pass
 
 
+@pytest.mark.thorough
 async def test_no_more_than_a_window_of_a_link_is_under_way(tmp_path: Path) -> None:
     async with ledger(tmp_path) as (node, layout, client):
         await make_principals(client)
@@ -110,6 +111,7 @@ async def test_a_busy_link_ends_with_its_age(
         assert done, "ten times as old as it may be"
 
 
+@pytest.mark.thorough
 async def test_a_slow_message_takes_little_memory() -> None:
     link = DirectConnection(lambda _: None, MAX_LINK_MESSAGE_BYTES)
     link.data_received(MAX_LINK_MESSAGE_BYTES.to_bytes(4, "little"))

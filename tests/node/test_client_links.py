@@ -80,6 +80,7 @@ async def test_records_that_follow_one_another_go_over_a_link(tmp_path: Path) ->
 
 
 @pytest.mark.parametrize("turns", [1, 2, 3])  # before and after it is sent
+@pytest.mark.thorough
 async def test_closing_while_a_message_is_made_answers_all(tmp_path: Path, turns: int) -> None:
     async with ledger(tmp_path) as (_, _, client):
         await until_linked(client)
@@ -307,6 +308,7 @@ def half_a_message() -> Iterator[bytes]:
 
 
 @pytest.mark.parametrize("say", [too_long, half_a_message])
+@pytest.mark.thorough
 async def test_a_link_ends_that_sends_no_whole_message(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, say: "object"
 ) -> None:

@@ -60,6 +60,7 @@ def change_keys(cluster, thief, **keys):
 
 
 @pytest.mark.usefixtures("_either_way")
+@pytest.mark.thorough
 async def test_open_lanes_end_with_their_keys(cluster):
     thief = await start(cluster)
     others = [node for node in cluster.up if node is not thief]

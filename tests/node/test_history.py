@@ -61,6 +61,7 @@ async def world(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[World
 
 @pytest.mark.parametrize("page_size", [1, 7, 16, 1_000])
 @pytest.mark.parametrize("oldest_first", [False, True])
+@pytest.mark.thorough
 async def test_pages_of_any_size_are_the_history(
     world: World, page_size: int, oldest_first: bool
 ) -> None:
@@ -92,6 +93,7 @@ async def test_a_page_says_where_the_next_one_begins(world: World) -> None:
     ("bound", "value"),
     [("MAX_PAGE_BLOCK_BYTES", 1), ("MAX_PAGE_BYTES", 1), ("MAX_PAGE_CANDIDATES", 3)],
 )
+@pytest.mark.thorough
 async def test_bounded_pages_leave_nothing_out(
     world: World, monkeypatch: pytest.MonkeyPatch, bound: str, value: int, oldest_first: bool
 ) -> None:

@@ -150,6 +150,7 @@ async def test_others_get_a_turn_among_tiny_records_and_these_do_not_pile_up(
 
 
 @pytest.mark.parametrize("tickets", [MAX_RECORDS_WITHOUT_DATA, MAX_RECORDS_WITHOUT_DATA + 1])
+@pytest.mark.thorough
 async def test_the_sdk_takes_few_records_without_data_from_a_node(
     tmp_path: Path, tickets: int
 ) -> None:
@@ -192,6 +193,7 @@ async def test_the_sdk_opens_no_link_to_a_node_of_another_name(tmp_path: Path) -
             await open_link(layout.endpoints[0], node.links.port, layout.ca_pem, "other.example")
 
 
+@pytest.mark.thorough
 async def test_under_gevent_a_host_name_gets_a_link_and_the_program_ends(tmp_path: Path) -> None:
     async with ledger(tmp_path) as (_, layout, _):
         endpoint = layout.endpoints[0].replace("127.0.0.1", "localhost")

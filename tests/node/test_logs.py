@@ -52,6 +52,7 @@ def test_a_traceback_is_in_the_line_of_its_event(monkeypatch: pytest.MonkeyPatch
 
 
 @pytest.mark.parametrize("form", ["json", "console"])
+@pytest.mark.thorough
 def test_what_is_below_the_level_is_not_written(form: str) -> None:
     (line,) = run("error", form)
     assert "bad_block" in line

@@ -215,6 +215,7 @@ async def test_terms_of_foreign_holds_stay_unknown(shop: Shop) -> None:
         pytest.param("rows", marks=pytest.mark.thorough),
     ],
 )
+@pytest.mark.thorough
 async def test_names_outlive_a_restart_and_are_built_anew_where_they_are_missing(
     tmp_path: Path, damage: str
 ) -> None:

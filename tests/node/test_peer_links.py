@@ -254,6 +254,7 @@ async def test_who_is_no_peer_or_sends_what_none_sends_is_refused(cluster):
 
 
 @pytest.mark.parametrize("is_deferred", [True, False], ids=["system waits", "node waits"])
+@pytest.mark.thorough
 async def test_crowds_at_the_port_keep_no_node_out(cluster, monkeypatch, is_deferred):
     """Floods from the nodes' own address with silent, TLS and fake direct connections."""
     if not is_deferred:  # as on non-Linux systems, or with a full accept queue
@@ -352,6 +353,7 @@ async def test_handshakes_run_on_a_thread(cluster, monkeypatch):
     assert threading.get_ident() not in threads
 
 
+@pytest.mark.thorough
 async def test_a_silent_peer_is_given_up(cluster, monkeypatch):
     """A suspended process keeps its connections open."""
     for raft_id in (1, 2):

@@ -93,6 +93,7 @@ async def test_the_tree_on_disk_is_the_kernel_s(world: World) -> None:
     assert merkle_tiles.root(store.tree_hashes, status.tree_size) == status.tree_root
 
 
+@pytest.mark.thorough
 async def test_every_record_of_a_history_is_proved(world: World) -> None:
     client, market = world.client, world.market
     alice, bob = market.accounts["alice"], market.accounts["bob"]

@@ -101,6 +101,7 @@ async def test_a_new_leader_continues_the_chain_of_the_lost_one(cluster: Cluster
     assert (await cluster.leader()) is not lost
 
 
+@pytest.mark.thorough
 async def test_a_returning_follower_is_fed_from_disk(cluster: Cluster) -> None:
     await cluster.start()
     blocks = await cluster.commit(3)

@@ -84,6 +84,7 @@ def store(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Store:
 
 
 @pytest.mark.parametrize("family", READS)
+@pytest.mark.thorough
 def test_damage_in_an_index_ends_the_node_and_the_next_start_empties_all(
     tmp_path: Path, store: Store, family: str
 ) -> None:

@@ -175,6 +175,7 @@ def free(store: Store) -> None:
 
 
 @pytest.mark.parametrize("when", CRASHES)
+@pytest.mark.thorough
 def test_a_crash_at_any_step_loses_nothing(tmp_path: Path, when: str) -> None:
     code, open_from = CRASHES[when]
     done = subprocess.run(

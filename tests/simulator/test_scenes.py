@@ -22,7 +22,13 @@ def look_for(fault: Fault) -> None:
         play(Trouble(profile_of(seed)), seed)
 
 
-@pytest.mark.parametrize("scene", SCENES, ids=lambda scene: scene.__name__)
+@pytest.mark.parametrize(
+    "scene",
+    [
+        pytest.param(scene, id=scene.__name__, marks=[pytest.mark.thorough] if number % 2 else [])
+        for number, scene in enumerate(SCENES)
+    ],
+)
 def test_a_scene_ends_well(scene: Scene) -> None:
     play(scene)
 

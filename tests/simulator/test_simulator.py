@@ -38,6 +38,7 @@ def lose_power(seeds: range) -> None:
         assert simulation.seen["power cuts"] == CUTS
 
 
+@pytest.mark.thorough
 def test_all_nodes_lose_power_while_members_change() -> None:
     lose_power(range(1, 3))
 

@@ -56,6 +56,7 @@ def reasons(book: PriceCatalog, action: Action = Action.REFUSED) -> dict[str, in
 # --- statistics of the real files
 
 
+@pytest.mark.thorough
 def test_figures_of_litellm(litellm: PriceCatalog) -> None:
     report = litellm.report
     assert report.entries == 4_553

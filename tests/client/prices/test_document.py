@@ -28,6 +28,7 @@ def test_the_example_runs(document: str) -> None:
     subprocess.run([sys.executable, "-c", examples[0]], check=True)
 
 
+@pytest.mark.thorough
 def test_the_command_says_what_the_document_says(document: str) -> None:
     (line,) = re.findall(r"^\$ tallystick (.*)$", document, re.MULTILINE)
     program = "from tallystick.cli import main; main()"

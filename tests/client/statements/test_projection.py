@@ -69,6 +69,7 @@ def test_statements_lead_to_the_state_of_the_ledger(seed: int, cut: Random) -> N
 
 @settings(max_examples=4, deadline=None)
 @given(seed=st.integers(0, 2**32))
+@pytest.mark.thorough
 def test_both_sides_say_the_same_of_what_is_common(seed: int) -> None:
     made = random_ledger(seed, BLOCKS)
     posted = 0
