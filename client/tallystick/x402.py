@@ -173,21 +173,24 @@ class X402Payment:
         """
         try:
             if len(header) > _MAX_HEADER_CHARACTERS:
-                raise ValueError(f"it is longer than {_MAX_HEADER_CHARACTERS:,} characters")
+                raise ValueError(
+                    f"the payment header is longer than {_MAX_HEADER_CHARACTERS:,} characters"
+                )
             payload = json.loads(b64decode(header, validate=True))["payload"]
             data = b64decode(payload["envelope"], validate=True)
             principal = PrincipalId(bytes.fromhex(payload["principal"]))
             # This input is untrusted, so check its shape before verifying any signature.
             head, *others = Envelope.parse(data).heads()
             if others or head.kind != Reserve.KIND:
-                raise ValueError("it must contain exactly one RESERVE")
+                raise ValueError("the payment must contain exactly one RESERVE record")
             envelope = check_envelope(data, ledger_id=ledger_id, max_lifetime_ns=_ANY_LIFETIME_NS)
             record = decode(bytes(head.data))
         except (LedgerError, LookupError, RecursionError, TypeError, ValueError) as error:
             raise InvalidArgument(f"Invalid x402 payment for this ledger: {error}.") from error
         if not isinstance(record, Reserve) or len(principal) != ID_BYTES:
             raise InvalidArgument(
-                "Invalid x402 payment: expected a RESERVE and its signer's 16-byte principal."
+                "Invalid x402 payment: expected a RESERVE record and the 16-byte principal ID of "
+                "its signer."
             )
         said = envelope.header
         hold = HoldId(object_id(ledger_id, principal, said.envelope_id, head.index))

@@ -127,7 +127,7 @@ def _check_size(body: bytes, bounds: JsonLimits) -> None:
 def _without_duplicates(pairs: list[tuple[str, object]]) -> Json:
     found = dict(pairs)
     if len(found) < len(pairs):
-        raise ValueError("duplicate key")
+        raise ValueError("duplicate key in a JSON object")
     return found
 
 

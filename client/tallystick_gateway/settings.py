@@ -178,7 +178,9 @@ class Settings(Section):
     def _has_price_key(self) -> Self:
         priced = [name for name, route in self.routes.items() if route.prices is not None]
         if priced and self.price_key is None:
-            raise ValueError(f"routes.{priced[0]} has prices, which need a price_key")
+            raise ValueError(
+                f"routes.{priced[0]} has prices, so the settings need a price_key to sign them"
+            )
         return self
 
     @classmethod

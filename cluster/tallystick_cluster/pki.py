@@ -428,7 +428,7 @@ def _load_certificate(certificate_pem: bytes) -> x509.Certificate:
     try:
         return x509.load_pem_x509_certificate(certificate_pem)
     except ValueError as error:
-        raise ValueError("not a PEM certificate") from error
+        raise ValueError("the file is not a PEM certificate") from error
 
 
 def _load_key(key_pem: bytes) -> ec.EllipticCurvePrivateKey:

@@ -147,7 +147,8 @@ class Citations:
         numbers = tuple(each.sequence_number for each in given)
         if numbers != expected:
             raise CitationError(
-                f"citation mismatch: got records {numbers}, but the block cites {expected}"
+                "the payment records attached to the block do not match those that it cites: got "
+                f"records {numbers}, but the block cites {expected}"
             )
         self.first_sequence = block.header.first_sequence
         self._by_number = {each.sequence_number: each for each in given}

@@ -76,7 +76,7 @@ class Predecessor:
         require_length("predecessor's tree root", self.tree_root, limits.HASH_BYTES)
         require_length("predecessor's state digest", self.state_digest, limits.HASH_BYTES)
         if self.ledger_id == _NO_HASH:
-            raise FieldError("the predecessor's ledger id must not be zero")
+            raise FieldError("invalid genesis: the id of the predecessor ledger must not be zero")
 
 
 @dataclass(frozen=True, slots=True)
@@ -280,13 +280,15 @@ class Genesis:
         for operator in self.operators:
             require_length("operator key", operator, limits.KEY_BYTES)
         if len({node.raft_id for node in self.nodes}) != len(self.nodes):
-            raise GenesisError("two nodes have the same Raft id")
+            raise GenesisError("two nodes have the same Raft id in the genesis")
         registered = [*self.operators, *(node.ledger_key for node in self.nodes)]
         if len(set(registered)) != len(registered):
-            raise GenesisError("operator and ledger keys must be distinct")
+            raise GenesisError("operator keys and node ledger keys must be distinct")
         for key in registered:
             if not keys.is_acceptable_key(key):
-                raise GenesisError(f"key {key.hex()} is not canonical or not of prime order")
+                raise GenesisError(
+                    f"Ed25519 key {key.hex()} is not canonical or not of prime order"
+                )
 
 
 def reference_cap(window_ns: int) -> int:
@@ -304,4 +306,4 @@ def _read_origin(origin: bytes) -> str:
     try:
         return origin.rstrip(b"\0").decode("ascii")
     except UnicodeDecodeError as error:
-        raise GenesisError("the origin is not ASCII") from error
+        raise GenesisError("the origin (the ledger's name) is not ASCII") from error

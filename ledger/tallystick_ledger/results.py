@@ -198,9 +198,9 @@ class Effect:
                 Amount(int.from_bytes(more[2], "little")),
             )
         except ValueError as error:
-            raise RowError(f"unknown effect cause {cause}") from error
+            raise RowError(f"unknown cause {cause} of a balance effect") from error
         if effect.encode() != data:
-            raise RowError("reserved bytes of an effect are not zero")
+            raise RowError("reserved bytes of a balance effect are not zero")
         return effect
 
 

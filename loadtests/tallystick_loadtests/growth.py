@@ -162,7 +162,7 @@ class Load:
             update(self._done)
         took_s = time.perf_counter() - started_s
         if self._refused:
-            raise SetupFailedError(f"a record was rejected in the phase {what!r}")
+            raise SetupFailedError(f"a record was rejected in the benchmark phase {what!r}")
         usage = Usage.of(self._layout)
         memory = max(mib for name, mib in usage.rss_mib.items() if name != "client")
         return Part(

@@ -38,7 +38,7 @@ async def test_each_wrong_line_of_a_route_is_named(scene):
         ({"max_amount": "1.001 CNY"}, "CNY has 2 decimals"),
         ({"fee": 0.05}, "fee: must be quoted"),
         ({"fee_percent": "101"}, "fee_ppm must be from 0 to 1000000, got 1010000"),
-        ({"min_amount": "2000 CNY"}, "greater than most"),
+        ({"min_amount": "2000 CNY"}, "greater than its maximum"),
         ({"max_in_flight": "1 CNY"}, "max_in_flight must be at least max_amount"),
         ({"rate": None}, "rate: a rate is required because the units differ"),
         ({"rate": "7 CNY = 1 USD"}, "is not an amount in USD"),

@@ -81,13 +81,13 @@ def test_a_watch_has_them_too() -> None:
 
 
 def test_conts_that_nobody_asked_for_are_no_answer() -> None:
-    with pytest.raises(ProtocolError, match="more CONTs"):
+    with pytest.raises(ProtocolError, match="more continuation"):
         decode_page(answer(entries_with_conts(), with_conts=True), with_conts=False)
 
 
 def test_an_answer_of_a_node_that_knows_no_conts_is_refused() -> None:
     """Otherwise a statement would silently omit usage."""
-    with pytest.raises(ProtocolError, match="CONTs are missing"):
+    with pytest.raises(ProtocolError, match="records are missing"):
         decode_page(answer(entries_with_conts(), with_conts=False), with_conts=True)
 
 

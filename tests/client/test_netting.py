@@ -48,7 +48,7 @@ async def test_a_window_is_closed_and_settled(market: Market) -> None:
     before = await ring.state(ring.mine)
     assert (before.open_gross, before.open_moved, before.waiting) == (420, 180, None)
     assert sorted(row.amount for row in before.pairs) == [120, 300]
-    with pytest.raises(errors.InvalidArgument, match="No window is awaiting"):
+    with pytest.raises(errors.InvalidArgument, match="No netting window is awaiting"):
         await client.settle_window(ring.unit)
     await client.close_window(ring.unit)
     closed = await ring.state()

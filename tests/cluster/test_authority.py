@@ -67,7 +67,7 @@ def test_a_new_authority_takes_the_place_of_the_old_one(changeable: Nodes, tmp_p
     assert "only certificate authority" in refuse(nodes, "end", old)
 
     assert {each["error"] for each in run(nodes, "add", second)["nodes"]} == {None}
-    assert "still has a certificate signed by this CA" in refuse(nodes, "end", old)
+    assert "still has a certificate signed by the CA" in refuse(nodes, "end", old)
     assert nodes.layout.ca_pem.startswith(before)
     first_day = profile_of(nodes, tmp_path, before)
     until(lambda: '"certificates": []' not in use(first_day), "a client knows the new authority")

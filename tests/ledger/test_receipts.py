@@ -60,7 +60,7 @@ def test_a_cont_proves_nothing_without_its_head() -> None:
     made.verify(GENESIS)
     head, conts = made.record[:RECORD_BYTES], made.record[RECORD_BYTES:]
     alone = replace(made, record_index=1, record=conts, record_path=path([head, conts], 1))
-    with pytest.raises(ProofError, match="instead of its head record"):
+    with pytest.raises(ProofError, match="instead of the head record"):
         alone.verify(GENESIS)
 
 

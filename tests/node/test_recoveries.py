@@ -374,7 +374,7 @@ async def test_what_is_drawn_up_is_kept_while_it_is_good(node: Node) -> None:
     assert await announce(SignedRecovery(first), (1, 3), ask) == standings[3]
     standings[1] = replace(standings[1], restorations="one")
     work = draw_up(lost, (1, 3), ask, NOW_NS)  # type: ignore[arg-type]
-    await refused(work, "different restorations")
+    await refused(work, "restored from different backups")
 
 
 async def test_a_word_that_another_one_has_overtaken_is_drawn_up_anew(node: Node) -> None:

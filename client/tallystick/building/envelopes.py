@@ -64,7 +64,7 @@ class Stored:
         if not isinstance(envelope, bytes):
             raise TypeError(f"an envelope must be bytes, not {type(envelope).__name__}")
         if envelope_bytes(envelope, 0) != len(envelope):
-            raise InvalidArgument("Unexpected data after the envelope's last record.")
+            raise InvalidArgument("Invalid envelope: unexpected data follows its last record.")
         return cls(
             envelope,
             EnvelopeId(envelope[_ENVELOPE_ID]),

@@ -90,13 +90,15 @@ class Introduction:
         """
         try:
             if len(text) > limits.MAX_INTRODUCTION_BYTES:
-                raise FieldError(f"it is longer than {limits.MAX_INTRODUCTION_BYTES:,} characters")
+                raise FieldError(
+                    f"the introduction is longer than {limits.MAX_INTRODUCTION_BYTES:,} characters"
+                )
             text = text.removeprefix("\ufeff")  # `Path.read_text` keeps the byte-order mark
             content = signed_json.parse_text(FORMAT, text, _NAMES)
             key = PublicKey(signed_json.bytes_of("key", content["key"], KEY_BYTES))
             signed_json.require_signature(content, key)
             if not is_acceptable_key(key):
-                raise FieldError("its key is weak, so anyone can forge its signature")
+                raise FieldError("the signing key is weak, so anyone can forge its signature")
             for name in _TEXTS:
                 if not isinstance(content[name], str):
                     raise FieldError(f"{name} must be a string")

@@ -104,7 +104,7 @@ class Outcomes:
             crossing = check_crossing(capture, transfer)
             proved = crossing.hold, crossing.payee, crossing.amount
             if proved != (payment.hold, payment.destination.account, payment.destination.amount):
-                raise ProofError("they belong to a different payment")
+                raise ProofError("the two receipts belong to a different payment")
         except (TimeoutError, BadResponseError, ProofError, TallystickError) as error:
             why = f"{name} {error}"
             if isinstance(error, TimeoutError):

@@ -107,7 +107,10 @@ class RouteOffer:
         for name, (least, most) in _RANGES.items():
             require_uint(name, getattr(self, name), most, least)
         if self.least > self.most:
-            raise FieldError(f"least ({self.least}) is greater than most")
+            raise FieldError(
+                f"the offer's minimum amount `least` ({self.least}) is greater than its maximum "
+                "`most`"
+            )
 
 
 def sign_offers(offers: Iterable[RouteOffer], key: SigningKey) -> str:
@@ -135,7 +138,7 @@ def read_offers(text: str, public_key: bytes) -> list[RouteOffer]:
     """
     try:
         if len(text) > limits.MAX_OFFERS_BYTES:
-            raise FieldError(f"it is longer than {limits.MAX_OFFERS_BYTES:,} characters")
+            raise FieldError(f"the list is longer than {limits.MAX_OFFERS_BYTES:,} characters")
         content = signed_json.parse_text(FORMAT, text, ("offers",))
         signed_json.require_signature(content, public_key)
         listed = content["offers"]

@@ -30,7 +30,7 @@ def parse_text(kind: str, text: str, names: Collection[str]) -> dict[str, Any]:
     """
     content = parse_json(text)
     if not isinstance(content, dict) or content.get("format") != kind:
-        raise FieldError(f"its format is not {kind}")
+        raise FieldError(f"the document's format is not {kind}")
     return object_of("it", content, ("format", "signature", *names))
 
 
@@ -38,7 +38,7 @@ def require_signature(content: Mapping[str, object], key: bytes) -> None:
     signature = bytes_of("signature", content["signature"], SIGNATURE_BYTES)
     signed = {name: value for name, value in content.items() if name != "signature"}
     if not is_valid_signature(key, _message(signed), signature):
-        raise FieldError(f"it was not signed by key {key.hex()}")
+        raise FieldError(f"the document was not signed by key {key.hex()}")
 
 
 def object_of(name: str, value: object, names: Collection[str]) -> dict[str, Any]:
@@ -59,5 +59,5 @@ def _message(content: Mapping[str, object]) -> bytes:
     try:
         text = json.dumps(content, sort_keys=True, separators=(",", ":"))
     except RecursionError as error:
-        raise FieldError("it is nested too deeply") from error
+        raise FieldError("the document is nested too deeply") from error
     return f"{content['format']}\0{text}".encode()

@@ -168,7 +168,7 @@ class Hold:
             LookupError: Another process created the hold.
         """
         if self._receipt is None:
-            raise LookupError("no receipt: another process created this hold")
+            raise LookupError("this hold has no receipt here, because another process created it")
         return self._receipt
 
     @property
@@ -226,7 +226,7 @@ class Hold:
         """
         if self._record.destination is not None:
             raise InvalidArgument(
-                "Cannot observe usage on a cross-ledger hold.",
+                "Cannot report usage with observe() on a cross-ledger hold.",
                 advice="The payee must call client.holds.capture(..., destination=, delivered=).",
             )
         if self._tariff is not None:
@@ -306,7 +306,9 @@ class Hold:
         """
         reading = self._reading
         if reading is None:
-            raise InvalidArgument("Cannot price the hold: no usage has been observed.")
+            raise InvalidArgument(
+                "Cannot price the hold: no usage has been reported with observe()."
+            )
         reader = self._payee or self._payer
         card = await CardReader(self._connection).card_of(
             tariff.card, tariff.model, reader, None, quote=tariff.quote

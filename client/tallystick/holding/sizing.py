@@ -93,7 +93,7 @@ class PastCaptures:
         """
         past = self._past.get((payee, label))
         if past is None:
-            raise LookupError(f"no past captures of {label!r}")
+            raise LookupError(f"cannot size the hold: there are no past captures of {label!r}")
         rank = -(-percent * len(past.ordered) // _PERCENT)  # nearest rank, rounded up
         return past.ordered[max(rank, 1) - 1]
 

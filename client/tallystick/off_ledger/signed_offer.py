@@ -111,5 +111,5 @@ def end_of(
     if not_after_ns is not None:
         return not_after_ns
     if valid_for_s is None:
-        raise InvalidArgument("A quote requires an expiry.", advice="Pass valid_for_s.")
+        raise InvalidArgument("A quote requires an expiry time.", advice="Pass valid_for_s.")
     return TimestampNs(environment.now_ns() + int(valid_for_s * _NS_PER_S))

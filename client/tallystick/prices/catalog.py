@@ -109,7 +109,9 @@ class PriceCatalog:
                 return Found(place, name, rules is not None and not rules.names(model, name))
             if name is not None and rules is not None:
                 break  # the first matching rule wins, even if it leads to no price
-        raise UnknownModel(f"Price catalog {self.name} has no prices of {provider} for {model}.")
+        raise UnknownModel(
+            f"Price catalog {self.name} has no prices from provider {provider} for model {model}."
+        )
 
     def price(
         self,

@@ -367,7 +367,7 @@ def _from_toml(text: str) -> _Table:
             )
         table.rows.append(_toml_row(text, model, prices))
     if not table.rows:
-        raise SavedTextError("it has no models")
+        raise SavedTextError("the price list has no models")
     return table
 
 
@@ -461,7 +461,7 @@ def _from_csv(text: str) -> _Table:
         numbers = (price_units(cell).rest for cell in prices.values())
         table.has_commas |= any(map(_DECIMAL_COMMA.fullmatch, numbers))
     if not table.rows:
-        raise SavedTextError("it has no models below its headings", head)
+        raise SavedTextError("the table has no models below its headings", head)
     return table
 
 
@@ -531,7 +531,8 @@ def _find_head(text: str) -> tuple[str, int, list[Heading]]:
     if without_prices is not None:
         return without_prices
     raise SavedTextError(
-        "it is neither a JSON price catalog nor a table with the headings model, input and output"
+        "the file is neither a JSON price catalog nor a table with the headings model, input and "
+        "output"
     )
 
 
@@ -543,7 +544,7 @@ def _csv_rows(text: str, delimiter: str, *, strict: bool = True) -> Iterator[tup
             yield reader.line_num, [cell.strip() for cell in cells]
     except csv.Error as error:
         raise SavedTextError(
-            f"its quotation marks do not match: {error}", reader.line_num
+            f"the table's quotation marks do not match: {error}", reader.line_num
         ) from error
 
 

@@ -224,7 +224,7 @@ def _records(
         ) = row
         end = start + count * EFFECT_BYTES
         if end > len(effects):
-            raise ValueError("effects are missing")
+            raise ValueError("the response has fewer balance effects than its records declare")
         own, start = decode_effects(effects[start:end]), end
         is_hidden = bool(flags & _ONLY_EXPIRED)
         own_conts = b""
@@ -246,9 +246,11 @@ def _records(
             made if any(made) else b"",
         )
     if start != len(effects):
-        raise ValueError("there are more effects than the records have")
+        raise ValueError("the response has more balance effects than its records declare")
     if cont_start != len(conts):
-        raise ValueError("there are more CONTs than the records have")
+        raise ValueError(
+            "the response has more continuation (CONT) records than its records declare"
+        )
 
 
 def _conts_of(head: bytes, conts: bytes, start: int) -> bytes:
@@ -262,5 +264,7 @@ def _conts_of(head: bytes, conts: bytes, start: int) -> bytes:
         return b""
     own = conts[start : start + count * RECORD_BYTES]
     if len(own) != count * RECORD_BYTES or continuation_records.cont_hash(own) != head[_CONT_HASH]:
-        raise ValueError("CONTs are missing or do not match their record")
+        raise ValueError(
+            "the response's continuation (CONT) records are missing or do not match their record"
+        )
     return own

@@ -266,7 +266,9 @@ async def _extend(fetch: _Fetch, known: _Update) -> _Update:
     genesis = known.history.genesis
     whole = await _read(fetch, _Update(MembersFile(genesis), History.from_genesis(genesis)))
     if not whole.history.continues(known.history):
-        raise ProofError("the membership history lacks a known change")
+        raise ProofError(
+            "the membership history from this node lacks a change that the client already knows"
+        )
     return whole
 
 
@@ -278,7 +280,9 @@ async def _read(fetch: _Fetch, known: _Update) -> _Update:
         steps = tuple(map(SignedReceipt.parse, answer.steps))
         history = history.extended(steps)
         if any(map(_is_proved_too_late, steps)):
-            raise ProofError("a membership change is not proved at the end of its own block")
+            raise ProofError(
+                "the proof of a membership change uses a later checkpoint than the change's own"
+            )
         # entries longer than a proposal allows are dropped as malicious
         said = answer.addresses.items()
         file = replace(

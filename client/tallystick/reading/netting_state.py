@@ -105,7 +105,9 @@ def _position(data: bytes) -> Position:
 
 def _parts(data: bytes, size: int) -> Iterator[bytes]:
     if len(data) % size:
-        raise ValueError(f"length {len(data)} is not a multiple of {size}")
+        raise ValueError(
+            f"the response's length {len(data)} is not a multiple of the row size {size}"
+        )
     return (data[start : start + size] for start in range(0, len(data), size))
 
 

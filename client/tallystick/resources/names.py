@@ -201,7 +201,7 @@ def _decode_names(data: bytes) -> Iterator[RegisteredName]:
             end = at + _NAME.size + length
             text = data[at + _NAME.size : end]
             if len(text) != length:
-                raise ValueError("the last name is truncated")
+                raise ValueError("the last name in the response is truncated")
             yield RegisteredName(
                 NameId(name), PrincipalId(owner), NameKind(kind), text.decode("utf-8")
             )

@@ -157,7 +157,7 @@ class Netting(Resource):
         waiting = state.waiting
         if waiting is None:
             raise InvalidArgument(
-                "No window is awaiting settlement.", advice="Close a window first."
+                "No netting window is awaiting settlement.", advice="Close a window first."
             )
         content = positions_hash(self._connection.ledger_id, unit, waiting.window, state.closed)
         record = build(Settle, unit, waiting.window, content)

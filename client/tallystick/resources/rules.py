@@ -262,7 +262,9 @@ class Rules(Resource):
         """
         window_ns = days * _DAY_NS
         if not 1 <= days <= MAX_REFERENCE_WINDOW_NS // _DAY_NS:
-            raise InvalidArgument("The retention period for references must be from 1 to 400 days.")
+            raise InvalidArgument(
+                "The retention period for idempotency keys (references) must be from 1 to 400 days."
+            )
         record = build(ReferenceWindow, window_ns, reference_cap(window_ns) if cap is None else cap)
         return await self._connection.send(record, signer, deadline_s)
 

@@ -324,7 +324,7 @@ class Projection:
     def _require(self, account: AccountId) -> Followed:
         state = self.followed(account)
         if state is None:
-            raise LookupError(f"account {account.hex()} is not in the projection")
+            raise LookupError(f"account {account.hex()} is not in the SQLite projection database")
         return state
 
     # -- reading ---------------------------------------------------------------------------------
@@ -526,7 +526,9 @@ def _number(data: bytes) -> int:
 
 def _integer(value: int) -> int:
     if value > _MAX_INTEGER:
-        raise ProjectionDamaged(f"{value} is too large for the projection, whose limit is 2^63.")
+        raise ProjectionDamaged(
+            f"{value} is too large for the SQLite projection database, whose limit is 2^63."
+        )
     return value
 
 

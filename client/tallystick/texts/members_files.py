@@ -37,7 +37,7 @@ def read_kept(path: Path, genesis: Genesis) -> MembersFile:
         file = MembersFile.parse(read_text(path))
         History.kept(file)
         if file.genesis != genesis:
-            raise ProofError("it is for another ledger")
+            raise ProofError("the file is for another ledger")
     except ProofError as error:
         raise ConfigurationError(
             f"Invalid members file {path}: {error}.", advice="Delete the file."

@@ -170,7 +170,7 @@ def _read(
         with path.open("rb") as file:
             data = file.read(max_bytes + 1)
         if len(data) > max_bytes:
-            raise SavedTextError(f"it is larger than {max_bytes:,} bytes")
+            raise SavedTextError(f"the file is larger than {max_bytes:,} bytes")
         return parse(data)
     except OSError as error:
         raise error_type(f"{path} cannot be read: {error.strerror}.") from error

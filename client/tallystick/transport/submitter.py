@@ -130,7 +130,9 @@ class Submitter(Delivery[Receipt]):
             async with asyncio.timeout_at(give_up_at):
                 await self._room.wait()
         except TimeoutError:
-            raise connection_error("the queue stayed full until the deadline") from None
+            raise connection_error(
+                "the client's send queue stayed full until the deadline"
+            ) from None
         return await self.enqueue(stored, give_up_at)
 
     def _open(self) -> Iterable[Waiting[Receipt]]:

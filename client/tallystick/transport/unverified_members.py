@@ -79,7 +79,7 @@ async def _response(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) 
         length, kind, flags, stream = _FRAME.unpack(await reader.readexactly(_FRAME.size))
         left_bytes -= _FRAME.size + int.from_bytes(length)
         if left_bytes < 0:
-            raise ConnectionError("the response is too large")
+            raise ConnectionError("the GetMembers response is too large")
         payload = await reader.readexactly(int.from_bytes(length))
         if kind == _SETTINGS and not flags & _ACK:
             writer.write(_frame(_SETTINGS, _ACK, _CONNECTION))
@@ -90,5 +90,5 @@ async def _response(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) 
             break
     message = bytes(body[_MESSAGE.size :])
     if body[: _MESSAGE.size] != _MESSAGE.pack(False, len(message)):
-        raise ConnectionError("the call ended without a response")
+        raise ConnectionError("the GetMembers call ended without a response")
     return message

@@ -129,7 +129,8 @@ def end(
             (shown,) = authorities_in(nodes.certificate_of(member))
             if not any(is_issued_by(shown, each) for each in left):
                 raise ClusterError(
-                    f"node {member.raft_id} still has a certificate signed by this CA"
+                    f"node {member.raft_id} still has a certificate signed by the CA that you want"
+                    " to remove"
                 )
 
         _require_all(_each(nodes, look))

@@ -374,8 +374,8 @@ def _check(
         raise JoiningError(f"node {joining.raft_id} is not a member of the ledger")
     if known is not None and joining.is_new and known.ledger_key != details.keys.ledger_key:
         raise JoiningError(
-            f"another node has already joined as node {joining.raft_id}: send this one a new "
-            "invitation"
+            f"another node has already joined as node {joining.raft_id}: create a new invitation "
+            "for this one"
         )
     if joining.raft_id in membership.gone:
         raise JoiningError(f"node {joining.raft_id} has left the ledger and cannot rejoin")

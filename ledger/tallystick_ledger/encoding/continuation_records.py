@@ -96,9 +96,11 @@ def content(conts: BytesLike) -> bytes:
 def check(record: BytesLike) -> None:
     """Raises `MalformedError` unless a CONT record has a valid prefix and nonce."""
     if record[:8] != _CONT_PREFIX:
-        raise MalformedError("invalid CONT record: wrong first eight bytes")
+        raise MalformedError(
+            "invalid continuation (CONT) record: its first eight bytes are not the CONT header"
+        )
     if not any(record[112:128]):
-        raise MalformedError("invalid CONT record: the nonce is all zero")
+        raise MalformedError("invalid continuation (CONT) record: the nonce is all zero")
 
 
 def cont_hash(conts: BytesLike) -> bytes:

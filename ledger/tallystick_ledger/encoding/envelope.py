@@ -106,7 +106,7 @@ class Header:
         if algorithm != ALGORITHM_ED25519:
             raise MalformedError(f"unsupported signature algorithm {algorithm}")
         if any(any(data[start:end]) for start, end in HEADER.gaps):
-            raise MalformedError("reserved bytes of the header are not zero")
+            raise MalformedError("reserved bytes of the envelope header are not zero")
         if not 1 <= count <= limits.MAX_RECORDS:
             raise MalformedError(
                 f"invalid record count {count}: expected 1 to {limits.MAX_RECORDS}"
@@ -251,10 +251,12 @@ class Envelope:
 def _check_group(index: int, kind: int, data: memoryview) -> None:
     """Validates the nonce of one non-CONT record, and validates the CONT records that follow it."""
     if kind == Kind.CONT:
-        raise MalformedError(f"record {index} is a CONT record without a head record")
+        raise MalformedError(
+            f"record {index} is a continuation (CONT) record without a head record before it"
+        )
     has_nonce = kind not in KINDS_WITHOUT_NONCE
     if has_nonce and not any(data[NONCE_OFFSET : limits.RECORD_BYTES]):
-        raise MalformedError(f"the nonce of record {index} is all zero")
+        raise MalformedError(f"the nonce of record {index} is all zero, which is not allowed")
     conts = data[limits.RECORD_BYTES :]
     for start in range(0, len(conts), limits.RECORD_BYTES):
         continuation_records.check(conts[start : start + limits.RECORD_BYTES])

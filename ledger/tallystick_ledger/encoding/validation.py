@@ -134,7 +134,7 @@ def check_binding(envelope: Envelope, *, ledger_id: LedgerId, max_lifetime_ns: i
     header = envelope.header
     if header.ledger_id != ledger_id:
         raise RefusedError(
-            Code.WRONG_LEDGER, f"the envelope is for ledger {header.ledger_id.hex()}"
+            Code.WRONG_LEDGER, f"the envelope is for another ledger, {header.ledger_id.hex()}"
         )
     made_ns = id_time_ns(header.envelope_id)
     if not made_ns <= header.valid_until_ns <= made_ns + max_lifetime_ns:
@@ -170,7 +170,9 @@ def check_content(envelope: Envelope, ledger_id: LedgerId) -> None:
     root = merkle.root_of(bytes(envelope.records), limits.RECORD_BYTES)
     if root != header.records_root:
         raise RefusedError(
-            Code.BAD_ROOT, f"the records hash to {root.hex()}, which is not the root in the header"
+            Code.BAD_ROOT,
+            f"the envelope's records hash to {root.hex()}, which is not the Merkle root in its "
+            "header",
         )
     envelope.check_cont_hashes()
     proving = [head for head in envelope.heads() if _must_prove(head)]

@@ -116,7 +116,10 @@ class History:
             ProofError: The record is of another kind, or is out of order.
         """
         if self.steps and (sequence <= self.steps[-1][0] or size < self.steps[-1][1]):
-            raise ProofError("a membership change is out of order")
+            raise ProofError(
+                "a membership change is out of order: its sequence number is not after the "
+                "previous one"
+            )
         steps = (*self.steps, (sequence, size, record))
         if isinstance(record, Members):
             rosters = (*self.rosters, (size, self.newest.after(record)))

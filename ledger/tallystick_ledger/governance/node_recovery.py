@@ -91,15 +91,16 @@ class Recovery:
         canonical.
         """
         if len(data) < _HEAD.size:
-            raise SavedTextError("invalid node recovery: too short")
+            raise SavedTextError("invalid node recovery statement: too short")
         ledger_id, until_ns, number, raft_id, count = _HEAD.unpack_from(data)
         if count > MAX_LIVING_NODES or len(data) != _HEAD.size + count * _NODE.size:
-            raise SavedTextError("invalid node recovery: wrong length or node count")
+            raise SavedTextError("invalid node recovery statement: wrong length or node count")
         nodes: dict[int, bytes] = dict(_NODE.iter_unpack(data[_HEAD.size :]))
         made = cls(LedgerId(ledger_id), TimestampNs(until_ns), number, raft_id, nodes)
         if made.encode() != data or raft_id not in made.counting:
             raise SavedTextError(
-                "invalid node recovery: not canonical, or the node to recover has no incarnation"
+                "invalid node recovery statement: its encoding is not canonical, or it lacks the "
+                "new incarnation id of the node to recover"
             )
         return made
 
@@ -152,7 +153,9 @@ class SignedRecovery:
         end = 2 + int.from_bytes(data[:2], "little")
         signed = data[end:]
         if len(signed) % _APPROVAL_BYTES or len(signed) > MAX_OPERATORS * _APPROVAL_BYTES:
-            raise SavedTextError("invalid signed recovery: wrong length of the signatures")
+            raise SavedTextError(
+                "invalid signed recovery statement: its signatures have the wrong length"
+            )
         parts = [signed[at : at + _APPROVAL_BYTES] for at in range(0, len(signed), _APPROVAL_BYTES)]
         signatures = {PublicKey(each[:KEY_BYTES]): Signature(each[KEY_BYTES:]) for each in parts}
         return cls(Recovery.decode(data[2:end]), signatures)

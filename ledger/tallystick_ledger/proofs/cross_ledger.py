@@ -192,7 +192,7 @@ def _charged(receipt: SignedReceipt, capture: Capture) -> Half:
     if not receipt.outcome.is_ok:
         raise ProofError(f"the capture was rejected: {receipt.outcome.code.name}")
     if not capture.final:
-        raise ProofError("the capture is not FINAL, so it does not complete the payment")
+        raise ProofError("the capture lacks the FINAL flag, so it does not complete the payment")
     for effect in receipt.decoded_effects():
         if effect.origin == capture.hold and effect.cause in (Cause.CAPTURE, Cause.RELEASE):
             moved = effect.debit_account, effect.credit_account, capture.amount

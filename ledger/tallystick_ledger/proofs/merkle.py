@@ -97,10 +97,11 @@ class Frontier:
     def __post_init__(self) -> None:
         if self.size < 0 or len(self.peaks) != self.size.bit_count():
             raise FieldError(
-                f"invalid Merkle frontier: {len(self.peaks)} peaks for a tree of {self.size} leaves"
+                f"invalid Merkle frontier: {len(self.peaks)} subtree roots do not fit a tree of "
+                f"{self.size} leaves"
             )
         if any(len(peak) != limits.HASH_BYTES for peak in self.peaks):
-            raise FieldError("invalid Merkle frontier: each peak must be 32 bytes")
+            raise FieldError("invalid Merkle frontier: each subtree root must be 32 bytes")
 
     def extended(self, leaf_hashes: Iterable[bytes]) -> Self:
         size, peaks = self.size, list(self.peaks)

@@ -159,7 +159,8 @@ class SignedReceipt:
         lines = proof.split("\n")
         if not separator or len(lines) < 3 or lines[0] != FIRST_LINE:
             raise ProofError(
-                f"invalid receipt: expected {FIRST_LINE}, an extra line and an index line"
+                f"invalid receipt: expected the line {FIRST_LINE}, then lines that start with "
+                "`extra` and `index`"
             )
         extra, index = (
             _value(line, name) for line, name in zip(lines[1:3], ("extra", "index"), strict=True)
@@ -186,7 +187,7 @@ class SignedReceipt:
         )
         if magic != MAGIC or version != FORMAT_VERSION:
             raise ProofError(
-                "invalid receipt: wrong magic number or format version in the extra line"
+                "invalid receipt: wrong magic number or format version in its `extra` line"
             )
         if cont_count > limits.MAX_CONT_COUNT or shown > limits.MAX_PROVED_EFFECTS:
             raise ProofError("invalid receipt: too many CONT records or effects")
@@ -243,14 +244,19 @@ class SignedReceipt:
         if header.ledger_id != genesis.ledger_id:
             raise ProofError("the receipt's envelope is for a different ledger")
         if header.record_count != self.leaf.record_count:
-            raise ProofError("the receipt's leaf and envelope header have different record counts")
+            raise ProofError(
+                "the receipt's Merkle leaf and envelope header have different record counts"
+            )
         signed = SIGNATURE_DOMAIN + self.leaf.header
         if not keys.is_valid_signature(header.signer, signed, self.leaf.signature):
             raise ProofError("the envelope's signature is invalid")
         head, conts = self.record[: limits.RECORD_BYTES], self.record[limits.RECORD_BYTES :]
         self._prove(head, self.record_path, header.records_root)
         if int.from_bytes(head[:2], "little") == Kind.CONT:
-            raise ProofError("the receipt is for a CONT record instead of its head record")
+            raise ProofError(
+                "the receipt is for a continuation (CONT) record instead of the head record that "
+                "it continues"
+            )
         if int.from_bytes(head[4:6], "little") * limits.RECORD_BYTES != len(conts):
             raise ProofError("the receipt's CONT records do not match the record's CONT count")
         if conts and head[slice(*CONT_HASH_RANGE)] != continuation_records.cont_hash(conts):
@@ -260,7 +266,10 @@ class SignedReceipt:
         self._prove(self.result, self.result_path, self.leaf.results_root)
         # Nothing else ties the count to the leaf when no effect is shown.
         if (self.effect_count == 0) != (self.leaf.effects_root == merkle.EMPTY_ROOT):
-            raise ProofError("the receipt's effect count does not match its effects root")
+            raise ProofError(
+                "the receipt's number of balance effects does not match the Merkle root of its "
+                "effects"
+            )
         last = -1
         for effect in self.effects:
             if int.from_bytes(effect.data[_EFFECT_INDEX], "little") != self.record_index:
@@ -295,7 +304,7 @@ class _Bytes:
     def take(self, count: int) -> bytes:
         """Reads the next `count` bytes, raising `ProofError` if too few remain."""
         if count > self.left:
-            raise ProofError("invalid receipt: the extra line is truncated")
+            raise ProofError("invalid receipt: its `extra` line is truncated")
         self._at += count
         return self._data[self._at - count : self._at]
 

@@ -119,7 +119,10 @@ class Record:
         """Validates the fields, raising `FieldError` or `RecordError`."""
         self.LAYOUT.check(self)
         if getattr(self, "unique", False) and getattr(self, "reference", 0) == 0:
-            raise RecordError(Code.BAD_FIELD, "UNIQUE requires a non-zero reference")
+            raise RecordError(
+                Code.BAD_FIELD,
+                "the UNIQUE flag requires a non-zero reference to use as the idempotency key",
+            )
         self._check()
 
     def _check(self) -> None:
@@ -299,7 +302,7 @@ def require_nonce(nonce: bytes, length: int = limits.NONCE_BYTES) -> None:
     require_length("nonce", nonce, length)
     for start in range(0, length, limits.NONCE_BYTES):
         if nonce[start : start + limits.NONCE_BYTES] == _ZERO_NONCE:
-            raise FieldError("a nonce must not be all zero")
+            raise FieldError("a record's nonce must not be all zero")
 
 
 def u128_bytes(value: int) -> bytes:

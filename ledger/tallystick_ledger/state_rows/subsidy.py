@@ -207,7 +207,7 @@ class ListRow(Row):
             ids = int.from_bytes(rows[count], "little")
             size = cls.LAYOUT.size + limits.ID_BYTES * ids
             if len(rows) < size:
-                raise RowError("truncated list row")
+                raise RowError("the state row of a grant's allowlist is truncated")
             found.append(rows[:size])
             rows = rows[size:]
         return found
@@ -218,10 +218,14 @@ class ListRow(Row):
         head = cls.LAYOUT.size
         count = (len(data) - head) // limits.ID_BYTES
         if len(data) != head + limits.ID_BYTES * count or not 1 <= count <= limits.MAX_LIST_IDS:
-            raise RowError(f"invalid list row length: {len(data)} bytes")
+            raise RowError(
+                f"invalid length of the state row of a grant's allowlist: {len(data)} bytes"
+            )
         row = cls._read(data)
         if row.encode() != data or list(row.ids) != sorted(set(row.ids)):
-            raise RowError("invalid list row: wrong count, order or reserved bytes")
+            raise RowError(
+                "invalid state row of a grant's allowlist: wrong count, order or reserved bytes"
+            )
         return row
 
     @classmethod

@@ -157,7 +157,9 @@ def audit(
     found.operators = frozenset(key for key in genesis.operators if _is_active(kernel, key))
     found.operator_quorum = kernel.status().operator_quorum
     if second is not None and second.digest() != found.state_digest:
-        raise AuditError(0, "the kernel and the specification computed different final states")
+        raise AuditError(
+            0, "the Rust kernel and the Python specification computed different final states"
+        )
     return found
 
 
@@ -202,7 +204,9 @@ class _Specification:
         """Applies a block and raises AuditError if the results differ from the kernel's."""
         own = apply_block(self._state, block, self._postings.of(block))
         if b"".join(own.leaf_hashes) != applied.leaf_hashes:
-            raise AuditError(number, "the kernel and the specification computed different results")
+            raise AuditError(
+                number, "the Rust kernel and the Python specification computed different results"
+            )
         self._postings.add(block, own.results, own.effects, own.effect_counts)
 
     def digest(self) -> bytes:

@@ -154,7 +154,7 @@ def _granted(content: bytes, directory: Path, authorities: bytes) -> NodeKeys | 
         joining = JoinFile.parse(content.decode(errors="replace"))
         keys = joining.details.keys
         if keys.transport_identity != own:
-            raise JoiningError("the join file does not match the staged keys")
+            raise JoiningError("the join file does not match the new keys in next/")
     except JoiningError as error:
         _log.warning("the file with new keys is not used", why=str(error))
         return None

@@ -235,7 +235,9 @@ async def _ask_all(others: Collection[int], request: bytes, ask: Ask) -> dict[in
             f"a majority of the nodes is lost, {BACK_UP}"
         )
     if len({each.restorations for each in found.values()}) > 1:
-        raise RecoveryRefusedError("the other nodes belong to different restorations of the ledger")
+        raise RecoveryRefusedError(
+            "the other nodes were restored from different backups of the ledger"
+        )
     return found
 
 

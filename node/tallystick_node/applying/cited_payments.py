@@ -58,7 +58,9 @@ def citations_of(log: AppliedLog, block: bytes) -> bytes:
 def _index_of(log: AppliedLog, number: int) -> int:
     index = log.index_of_sequence(number)
     if index is None:
-        raise DamagedLogError(f"cited record {number} not found in any applied block")
+        raise DamagedLogError(
+            f"record {number}, which a block cites, was not found in any applied block"
+        )
     return index
 
 

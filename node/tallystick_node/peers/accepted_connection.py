@@ -80,7 +80,9 @@ class AcceptedConnection:
         try:
             peer = await self._open_lanes.admit(certificate, hello)
             if lane is None:
-                raise PeerRefusalError(Refusal.BAD_FRAME, "unknown stream type")
+                raise PeerRefusalError(
+                    Refusal.BAD_FRAME, "the peer asked for an unknown stream type"
+                )
         except PeerRefusalError as error:
             self._refuse(error.refusal, error.detail)
             return

@@ -276,7 +276,7 @@ async def _connect(address: str) -> socket.socket:
     loop = asyncio.get_running_loop()
     try:
         if int(port) > _MAX_PORT:
-            raise ValueError("port out of range")
+            raise ValueError("the port in a peer's address is out of range")
         found = await loop.getaddrinfo(host.strip("[]"), int(port), type=socket.SOCK_STREAM)
     except ValueError as bad:  # the ledger accepts any text, which must not crash a node
         raise OSError(f"invalid address: {address!r}") from bad

@@ -346,7 +346,7 @@ class PeerStream:
     async def _check(self, hello: Hello | None) -> None:
         """Verifies the Raft id, ledger and incarnation in the peer's hello."""
         if hello is None:
-            raise _PeerMismatchError("the peer did not send a valid hello")
+            raise _PeerMismatchError("the peer did not send a valid handshake message")
         if hello.raft_id != self.peer or hello.ledger_id != self._hello.ledger_id:
             raise _PeerMismatchError(
                 f"wrong peer: the server is node {hello.raft_id} of ledger {hello.ledger_id.hex()}"

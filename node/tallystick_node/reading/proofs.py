@@ -143,7 +143,7 @@ class Proofs:
         if self._newest_size <= leaf_index or not is_fresh:
             size = self._store.tree_leaf_count()
             if not size:
-                raise NotReachedError("the log is empty")
+                raise NotReachedError("the log is empty, so there is no checkpoint to sign yet")
             self._newest_size, self._newest_at_s = size, now_s
         return self._sign(self._newest_size)
 

@@ -221,16 +221,16 @@ def _read_varint(
         if byte < 0x80:
             return value & (_U64 - 1), position + 1
         shift += 7
-    raise WireError("truncated or overlong varint")
+    raise WireError("invalid protobuf message: truncated or overlong varint")
 
 
 def _as_bytes(value: int | bytes) -> bytes:
     if isinstance(value, int):
-        raise WireError("expected a bytes field, got a varint")
+        raise WireError("invalid protobuf message: expected a bytes field, got a varint")
     return value
 
 
 def _as_int(value: int | bytes) -> int:
     if isinstance(value, bytes):
-        raise WireError("expected a varint field, got bytes")
+        raise WireError("invalid protobuf message: expected a varint field, got bytes")
     return value

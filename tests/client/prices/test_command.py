@@ -143,8 +143,8 @@ def test_a_saved_answer_is_read(run: Run, tmp_path: Path, content: bytes) -> Non
     ("content", "cause"),
     [
         (b"", "the file is empty"),
-        (f"{PLAIN}\n{PLAIN}\n".encode(), "it contains 2 responses, one per line"),
-        (f"[{PLAIN}]".encode(), "it is a list of 1 values"),
+        (f"{PLAIN}\n{PLAIN}\n".encode(), "the file contains 2 responses, one per line"),
+        (f"[{PLAIN}]".encode(), "the file is a list of 1 values"),
         (b'{"model": "caf\xe9"}', "line 1, column 15"),
         (b'{"usage": {"prompt_tokens": 5,}}', "line 1, column"),
         (f"data: {PLAIN}\n\ndata: {PLAIN}\n".encode(), "not the complete stream of one response"),

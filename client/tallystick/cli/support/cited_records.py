@@ -68,7 +68,7 @@ def charge_at(
     usage = record.usage if isinstance(record, Capture | Meter) else None
     if found is None or not isinstance(record, Capture | Meter) or usage is None:
         raise InvalidArgument(
-            f"Record {sequence} has no usage to reprice.",
+            f"Cannot reprice record {sequence}: it has no usage.",
             advice="Refund an amount instead: tallystick refund.",
         )
     return record, usage, found.timestamp_ns

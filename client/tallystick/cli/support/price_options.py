@@ -251,20 +251,22 @@ def _parse_single_response(text: str) -> dict[str, Any]:
         answer = join_events(each for each in map(_object, events) if each)
         if answer is None:
             raise SavedTextError(
-                "it is not the complete stream of one response; the last event carries the usage"
+                "the file is not the complete stream of one response; the last event carries the "
+                "usage"
             )
         return dict(answer)
     if len(lines) > 1 and all(map(_object, lines)):
         raise SavedTextError(
-            f"it contains {len(lines)} responses, one per line; save a single response to a file"
+            f"the file contains {len(lines)} responses, one per line; save a single response to a "
+            "file"
         )
     body = parse_json(text)
     if isinstance(body, list):
         raise SavedTextError(
-            f"it is a list of {len(body)} values; save a single response to a file"
+            f"the file is a list of {len(body)} values; save a single response to a file"
         )
     if not isinstance(body, dict):
-        raise SavedTextError("it is valid JSON, but a response must be an object")
+        raise SavedTextError("the file is valid JSON, but a response must be an object")
     return body
 
 
