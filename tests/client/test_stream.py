@@ -202,3 +202,11 @@ def test_messages_are_packed_full_and_split_again(full_envelope: bytes) -> None:
 def full_envelope() -> bytes:
     header = b"TSE1\x01\x00\x00\x00\x01\x00\x00\x00" + (8190).to_bytes(4, "little")
     return header.ljust(1 << 20, b"\x01")
+
+
+async def test_a_message_that_was_cancelled_in_the_queue_is_not_sent(market: Market) -> None:
+    async with market.client.stream() as stream:
+        await (await stream.send(message(market, 1)))
+        _, cancelled, _ = [await stream.send(message(market, each)) for each in (10, 100, 1_000)]
+        cancelled.cancel()
+    assert await balance(market) == 1_011

@@ -130,6 +130,8 @@ def test_an_error_without_a_status_does_not_quote_the_output(place):
     route = CHAT.parse(MODEL | {"messages": HELLO}, place.settings().routes).route
     body = {"error": {"type": "server_error", "message": "Failed to parse: the free output"}}
     assert "free output" not in str(vars(upstream_error(route, "m", body)))
+    quoting = {"error": {"message": "Failed to parse: context length exceeded, free output"}}
+    assert "free output" not in str(vars(upstream_error(route, "m", quoting)))
 
 
 @pytest.mark.parametrize(("schema_bytes", "tokens"), [(10, 5), (100_000, 25_000)])

@@ -216,6 +216,8 @@ class SubmitStream(Delivery[MessageOutcome]):
             if sent is None:
                 self._changed.clear()
                 await self._changed.wait()
+            elif sent.future.done():  # its caller believes that nothing was sent
+                self._unanswered[:] = [each for each in self._unanswered if each is not sent]
             else:
                 sent.under_way = True
                 await call.write(sent.stored.envelope)
@@ -224,10 +226,10 @@ class SubmitStream(Delivery[MessageOutcome]):
         """Applies a response to the oldest pending message. Returns a retry decision (`Step`) if
         the message must be resent.
         """
-        sent = self._unanswered[0]
         codes = codes_of(response)
-        if not codes:
+        if not codes or not self._unanswered:
             return _broken(self._unanswered, "a node's response is malformed")
+        sent = self._unanswered[0]
         again = codes & ELSEWHERE
         if not again and not (sent.doubt and codes & STATE_DEPENDENT_CODES):
             del self._unanswered[0]

@@ -56,7 +56,8 @@ def upstream_error(
     code, kind, param = (_name(route, error.get(name)) for name in ("code", "type", "param"))
     status = status or _status_of(error, code, kind)
     is_context = _CONTEXT.search(f"{code} {kind} {message}")
-    if (status >= 500 or not (status or is_context)) and not _INPUT_TOO_LARGE.fullmatch(message):
+    is_about_request = status < 500 and (status or _CONTEXT.search(f"{code} {kind}"))
+    if not is_about_request and not _INPUT_TOO_LARGE.fullmatch(message):
         message = ""  # it can quote the output, which a failed call does not pay for
     status, message = status or 500, _redacted(route, model, message)
     if status in _ABOUT_PROVIDER or {code, kind} & _PROVIDER_CODES:
