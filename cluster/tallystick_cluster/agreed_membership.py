@@ -19,6 +19,7 @@ from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.membership import Member, Membership
 from tallystick_ledger.governance.restore import encode_all
+from tallystick_ledger.state_rows import NodeRow
 from tallystick_proto.v1.ledger_pb2 import GetStatusResponse
 
 # Allows time for all nodes to apply a recent membership change.
@@ -109,6 +110,19 @@ def require_proof(client: Client, membership: Membership) -> None:
             "a node reported a membership that differs from the one a majority signed: "
             "investigate before continuing"
         )
+
+
+def has_recorded_address(
+    genesis: Genesis, ca_pem: bytes, endpoints: Sequence[str], raft_id: int, addresses: str
+) -> bool:
+    """Returns whether two nodes, or the only one that responds, have applied a proposal that gives
+    a node these addresses.
+    """
+    tables = list(_said(genesis, all_statuses(ca_pem, endpoints)))
+    rows = [NodeRow.decode(row) for table in tables for row in NodeRow.split(table.rows)]
+    # Without a proposal, the addresses come from the responding node's own settings.
+    found = [(row.raft_id, row.addresses) for row in rows if row.ordered_at]
+    return found.count((raft_id, addresses)) >= (1 if len(tables) == 1 else 2)
 
 
 def agreed_restorations(client: Client, membership: Membership) -> bytes:

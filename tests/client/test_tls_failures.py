@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 
 import pytest
-from tests.client.test_members import AUTHORITY, Teller, client_of, telling
+from tests.client.test_members import AUTHORITY, DEAD, Teller, client_of, telling
 from tests.differential.builders.raw_proposals import authority
 from tests.ledger.test_members_file import OPERATORS, Ledger
 
@@ -116,6 +116,25 @@ async def test_an_honest_node_exposes_a_longer_forged_history() -> None:
     thief = Teller(1, steps, certificates=(der(NEWER),), signed_by=NEWER)
     assert await trusted_after_failures(real, thief, honest) == AUTHORITY.certificate_pem
     assert NEWER.certificate_pem in await trusted_after_failures(real, thief), "the known limit"
+
+
+async def test_a_change_that_is_inserted_into_the_real_history_is_rejected() -> None:
+    ledger = Ledger()
+    first, inserted, last = changes(ledger, (ADD, AUTHORITY), (ADD, NEWER), (ADD, OLDER))
+    thief = Teller(1, (first, inserted, last), certificates=(der(NEWER),), signed_by=NEWER)
+    honest = Teller(2, (first, last))
+    assert await trusted_after_failures(ledger, thief, honest) == AUTHORITY.certificate_pem
+
+
+async def test_a_configured_endpoint_is_asked_after_others_were_learned() -> None:
+    ledger = Ledger()
+    steps = changes(ledger, (ADD, AUTHORITY), (ADD, NEWER))
+    node = Teller(1, steps, certificates=(der(NEWER),), signed_by=NEWER)
+    async with telling(node):
+        pool, members = client_of(ledger.genesis, node.place)
+        pool.learn({DEAD: "node-1"})
+        await members._learn_ca()
+    assert NEWER.certificate_pem in pool.tls
 
 
 async def test_a_withheld_certificate_is_accepted_later() -> None:

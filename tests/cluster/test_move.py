@@ -9,11 +9,15 @@ from tests.cluster.nodes import Nodes, until
 from tests.cluster.test_joining import pay
 from tests.cluster.test_moved_nodes import is_connected
 
+from tallystick import SigningKey
 from tallystick.profile import FILE_NAME, write_profile
+from tallystick.texts.text_files import write_text
 from tallystick_admin.commands.move import MOVE_FILE, _listen_address
 from tallystick_cluster import pki
+from tallystick_cluster.commands.cluster import make_cluster
+from tallystick_cluster.genesis_parameters import Terms
 from tallystick_cluster.layout import CLUSTER_FILE, ClusterLayout, free_addresses
-from tallystick_cluster.manage import kill_node, stop_nodes
+from tallystick_cluster.manage import kill_node, start_all, stop_nodes
 from tallystick_node.admin.key_backup import keep
 from tallystick_node.config import NodeConfig
 from tallystick_node.peers.identity import NodeIdentity
@@ -90,3 +94,30 @@ def test_a_stopped_node_and_old_saved_keys_find_nodes_that_have_moved(changeable
     kill_node(ClusterLayout.open(home), 3)
     shutil.rmtree(lost)
     assert run("node", "recover", lost, "--keep", saved)["nodes"] == 3
+
+
+@pytest.mark.cluster
+@pytest.mark.thorough
+def test_a_move_waits_for_all_operators(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The node's own settings already have the address, which must not pass for a record."""
+    monkeypatch.setattr("tallystick_admin.commands.move._RECORDED_WITHIN_S", 0.5)
+    second = SigningKey(bytes(range(32)))
+    write_text(key := tmp_path / "second.key", f"{bytes(range(32)).hex()}\n", mode=0o600)
+    layout = make_cluster(
+        tmp_path / "c", 1, Terms(operators=(second.public_key,), operator_quorum=2)
+    )
+    home, (node,), directory = layout.directory, layout.nodes, layout.node_directory(1)
+    start_all(layout)
+    try:
+        (home / CLUSTER_FILE).unlink()
+        move = ("node", "move", directory, "--host", f"{node.client}:{node.peer.split(':')[1]}")
+        asked = run(*move)
+        admit = ("node", "admit", asked["file"], asked["fingerprint"], "--move=1", "-p", home)
+        assert run(*admit)["missing_signatures"] == 1
+        with pytest.raises(CommandError, match="More operators may need to sign"):
+            run(*move)
+        assert run(*admit, "-k", key)["missing_signatures"] == 0
+        assert run(*admit)["missing_signatures"] == 0, "a repeat proposes nothing"
+        assert run(*move)["client"] == node.client
+    finally:
+        stop_nodes(layout)

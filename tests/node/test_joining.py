@@ -258,3 +258,22 @@ def test_a_listed_key_is_certified_again_by_a_new_ca(answer: JoinFile, authority
         _certify(approved, authority, trusted)
     certificate = _certify(approved, authority, trusted, is_listed=True)
     assert is_good_certificate(certificate, answer.details.keys.transport_identity, trusted)
+
+
+def test_a_certificate_that_a_node_signed_itself_is_not_trusted() -> None:
+    own = pki.issue_node_certificate(AUTHORITY, 2, now_ns=NOW_NS)
+    key, trusted = pki.transport_identity(own.certificate_pem), AUTHORITY.certificate_pem
+    itself = pki.CertificateAuthority(own.certificate_pem, own.key_pem)
+    forged = pki.replace_certificate(
+        itself, own.certificate_pem, 2, now_ns=NOW_NS, names=["node1.example"]
+    )
+    assert is_good_certificate(own.certificate_pem, key, trusted)
+    assert not is_good_certificate(forged + own.certificate_pem, key, trusted)
+
+
+@pytest.mark.parametrize("name", ["node1.example", "node-1", "*.example", "10.0.0.1"])
+def test_carried_over_names_never_pass_for_another_node(tmp_path: Path, name: str) -> None:
+    answer = _make(INVITATION, tmp_path / "node", PLACE)
+    _check(answer, answer.fingerprint, MEMBERSHIP, None, ["lb.example", "::1", "127.0.0.1"])
+    with pytest.raises(JoiningError, match="impersonate another node"):
+        _check(answer, answer.fingerprint, MEMBERSHIP, None, [name])

@@ -71,3 +71,15 @@ def test_a_stale_replica_does_not_wait_for_a_node_that_all_others_have_removed()
     assert not guard.allows(7, (4, 10)), "the candidate may lack what only node 5 had reported"
     guard.heard(2, 9, (9, 90), removed={5})
     assert guard.allows(7, (6, 30))
+
+
+def test_a_stale_replica_waits_for_the_node_that_replaced_a_removed_one() -> None:
+    """This node and node 4 may have committed entries that node 2 lacks."""
+    guard = StaleReplicaGuard({2, 3})
+    guard.heard(2, 4, (4, 10), members={2, 4}, removed={3})
+    guard.change_others({2, 3})
+    assert guard.silent == (4,)
+    assert guard.peers >= {2, 4}, "node 2 may yet report that node 4 was removed"
+    guard.heard(4, 4, (4, 11), members={2, 4}, removed={3})
+    assert not guard.allows(5, (4, 10))
+    assert guard.allows(5, (4, 11))

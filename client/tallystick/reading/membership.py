@@ -142,11 +142,16 @@ class MembershipTracker:
             finisher.start(self._learn_ca(), "Looking for a new CA")
 
     async def _learn_ca(self) -> None:
-        """Asks every address for the history, and adopts the longest unless another conflicts."""
-        addresses = [each for each in self._pool.addresses if not proxy_variable(each)]
+        """Asks every address for the history, and adopts the longest if the rest are its start."""
+        known = dict.fromkeys((*self._pool.addresses, *self._pool.configured))
+        addresses = [each for each in known if not proxy_variable(each)]
         heard = [each for each in await asyncio.gather(*map(self._fetch, addresses)) if each]
         news = max(heard, key=_length, default=self._news)
-        if not all(news.history.continues(each.history) for each in (self._news, *heard)):
+        # Not just `continues`: former nodes' keys could insert a CA change into the real history.
+        if any(
+            news.history.steps[: _length(each)] != each.history.steps
+            for each in (self._news, *heard)
+        ):
             return
         offered = news.history.named(pem for each in heard for pem in each.file.certificates)
         file = replace(self.file, steps=news.file.steps, certificates=offered)

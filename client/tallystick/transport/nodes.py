@@ -375,6 +375,7 @@ class NodePool:
     """The ledger's nodes, their connections, and the presumed leader.
 
     Attributes:
+        configured: The endpoints that the client was given.
         witnesses: The addresses that were configured or passed to `learn`. Only these can confirm a
             response, because a malicious node could invent others.
         is_lone: Whether there is only one such node, so that nothing can be confirmed.
@@ -402,7 +403,7 @@ class NodePool:
         self._nodes: dict[str, Node] = {}
         self._names: dict[str, str] = {}  # the TLS names expected at learned addresses
         self._former: frozenset[str] = frozenset()  # former endpoints, used only as a fallback
-        self._configured = frozenset(self._addresses)
+        self.configured = frozenset(self._addresses)
         self._unreachable: set[str] = set()  # from hints, and never connected
         self._referrer = ""  # the address whose hint led to the target
         self.witnesses = tuple(self._addresses)
@@ -502,7 +503,7 @@ class NodePool:
         addresses, address = self._addresses, node.address
         if addresses[self._target] != address:
             return
-        is_hint = address not in self._configured and address not in self.witnesses
+        is_hint = address not in self.configured and address not in self.witnesses
         if is_hint and not node.has_connected:
             self._unreachable.add(address)
         after = addresses.index(self._referrer if self._referrer in addresses else address) + 1

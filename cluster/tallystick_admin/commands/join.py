@@ -36,6 +36,7 @@ from tallystick_cluster import pki
 from tallystick_cluster.agreed_membership import (
     agreed_membership,
     agreed_restorations,
+    has_recorded_address,
     require_proof,
 )
 from tallystick_cluster.commands.error_conversion import command_errors
@@ -194,7 +195,10 @@ def admit(
     if move:
         done = f"moves to {addresses}"
     elif approval.is_delivered:
-        done, todo = "gets new keys", "The node has received its certificate, so nothing is left."
+        done = "gets new keys"
+        todo = (
+            f"The node has its certificate. If it does not switch keys by itself, send {file} back."
+        )
     elif rekey:
         done, todo = "gets new keys", f"{todo} Until then, the other nodes reject the node."
     options.report(
@@ -205,6 +209,7 @@ def admit(
             "delivered": approval.is_delivered,
         },
         f"{once_signed(approval.missing, f'Node {raft_id} {done}.')} {todo}",
+        [("certificate for", ", ".join(pki.names_in(approval.file.certificate)))],
     )
 
 
@@ -268,15 +273,18 @@ def sign(
         if found.genesis != genesis:
             raise JoiningError(f"the file is for another ledger, {found.genesis.ledger_id.hex()}")
         found = replace(found, nodes=membership.rows)
-        _check(found, fingerprint, membership, rekey or move, shared_host=shared_host)
+        member = membership.members.get(found.raft_id)
+        extra = _extra_names(found, member, authorities)
+        _check(found, fingerprint, membership, rekey or move, extra, shared_host=shared_host)
         _check_move(found, membership, is_meant=move is not None)
         directory = authority or opened.directory / AUTHORITY_DIRECTORY
-        is_listed, member = _is_listed(found, membership), membership.members.get(found.raft_id)
-        extra = _extra_names(found, member, authorities)
+        is_recorded = is_listed = _is_listed(found, membership)
         certificate = _certify(found, directory, authorities, extra, is_listed=is_listed)
         # First, because the node's old keys stop working once the change is in the ledger.
         is_delivered = bool(rekey and member and _deliver(authorities, member, certificate))
-        is_recorded = is_listed and not _is_move(found, membership)
+        if move:
+            endpoints, addresses = opened.client.endpoints, found.details.addresses
+            is_recorded = has_recorded_address(genesis, authorities, endpoints, move, addresses)
         receipt = None if is_recorded else _order(opened, found)
         restorations = agreed_restorations(opened.client, membership) if found.is_new else b""
         found = replace(found, certificate=certificate, restorations=restorations)
@@ -339,12 +347,14 @@ def _check(
     fingerprint: str,
     membership: Membership,
     existing: int | None = None,
+    extra_names: Sequence[str] = (),
     *,
     shared_host: bool = False,
 ) -> None:
     """Validates a join file's fingerprint, keys, Raft ID and addresses.
 
-    `existing` is the node that the operator means to change, or None for a new node.
+    `existing` is the node that the operator means to change, or None for a new node. `extra_names`
+    are other names that the certificate would have.
 
     Raises:
         JoiningError: The file was altered, or claims another node's ID or address.
@@ -381,7 +391,8 @@ def _check(
         raise JoiningError(f"node {joining.raft_id} has left the ledger and cannot rejoin")
     others = " ".join(each.addresses for each in membership.peers(joining.raft_id).values())
     taken = set(map(host_of, others.split()))
-    for each in details.addresses.split(" "):
+    extra = (f"[{each}]:1" if ":" in each else f"{each}:1" for each in extra_names)
+    for each in (*details.addresses.split(" "), *extra):
         require_address(each)
         host = host_of(each)
         is_name = _NODE_NAME.fullmatch(host) and host != pki.node_name(joining.raft_id)
@@ -438,8 +449,10 @@ def _extra_names(joining: JoinFile, member: Member | None, authorities: bytes) -
 
 def _deliver(authorities: bytes, member: Member, certificate: bytes) -> bool:
     """Sends a running node the certificate for its new keys. Returns whether it has taken it."""
+    nodes = Nodes(authorities, ())
     try:
-        Nodes(authorities, ()).offer(member, [certificate], within_s=0)
+        nodes.certificate_of(member)  # another node may have reported a false address
+        nodes.offer(member, [certificate], within_s=0)
     except ClusterError:
         return False
     return True

@@ -22,8 +22,10 @@ from tallystick.errors.missing_extras import not_installed
 from tallystick.texts.text_files import read_text, write_text
 from tallystick_admin.commands.addresses import NodeAddresses, host_of, is_loopback
 from tallystick_admin.commands.join import read_join_file, require_place, sign, with_proposal
+from tallystick_cluster.agreed_membership import has_recorded_address
 from tallystick_cluster.commands.error_conversion import command_errors
 from tallystick_cluster.layout import ClusterLayout
+from tallystick_cluster.node_status import POLL_S
 from tallystick_ledger.records import NodeOperation
 from tallystick_node.admin.join import VALID_NS, JoinFile
 from tallystick_node.admin.key_backup import keep
@@ -35,6 +37,8 @@ from tallystick_node.peers.certificates import is_good_certificate
 from tallystick_node.peers.identity import NodeIdentity
 
 MOVE_FILE: Final = "move.json"
+# Allows time for the followers to apply the proposal.
+_RECORDED_WITHIN_S: Final = 10.0
 
 
 def move(
@@ -82,6 +86,7 @@ def move(
                 [("fingerprint", file.fingerprint)],
             ).print(as_json=as_json)
             return
+        _await_record(file, identity, config)
         _install(file, identity, config, place)
         if layout is not None:
             _restart(layout, file.raft_id)
@@ -119,6 +124,22 @@ def _request(identity: NodeIdentity, directory: Path, place: NodeAddresses) -> J
     file = with_proposal(file, directory, place, NodeOperation.CHANGE)
     write_text(path, file.text)
     return file
+
+
+def _await_record(file: JoinFile, identity: NodeIdentity, config: NodeConfig) -> None:
+    """Waits briefly until the ledger has the new address, or raises `JoiningError`."""
+    members = config.membership(identity.genesis, file.nodes).members.values()
+    endpoints, addresses = [each.client_address for each in members], file.details.addresses
+    deadline_s = time.monotonic() + _RECORDED_WITHIN_S
+    while not has_recorded_address(
+        file.genesis, identity.ca_pem, endpoints, file.raft_id, addresses
+    ):
+        if time.monotonic() > deadline_s:
+            raise JoiningError(
+                "the ledger does not show the new address yet. More operators may need to sign "
+                "(`tallystick proposal list`), or the other nodes are unreachable from here"
+            )
+        time.sleep(POLL_S)
 
 
 def _install(

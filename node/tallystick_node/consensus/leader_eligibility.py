@@ -30,6 +30,7 @@ from typing import Final, Protocol
 
 from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.limits import MAX_ID_AHEAD_NS
+from tallystick_ledger.records import NodeRole
 from tallystick_node.consensus.actions import Alarm, AlarmKind, Role
 from tallystick_node.consensus.block_continuity import ChainTip
 from tallystick_node.consensus.membership import RemovalNotice
@@ -312,8 +313,8 @@ class LeaderEligibility:
     async def run(self, ask: Callable[[int], Awaitable[bytes | None]]) -> None:
         """Probes all peers and re-evaluates eligibility periodically, until cancelled."""
         while True:
-            silent = () if self._doubt is None else self._doubt.silent
-            await asyncio.gather(*(self._ask(peer, ask) for peer in {*self._peers, *silent}))
+            awaited = self._doubt.peers if self._doubt and self._doubt.silent else ()
+            await asyncio.gather(*(self._ask(peer, ask) for peer in {*self._peers, *awaited}))
             self._watch_followers()
             self.judge()
             await asyncio.sleep(VITALS_INTERVAL_S)
@@ -352,7 +353,9 @@ class LeaderEligibility:
         """
         if self._doubt is not None:
             log_end = (vitals.last_term, vitals.last_index)
-            self._doubt.heard(peer, vitals.term, log_end, vitals.removed)
+            members = vitals.nodes_with(NodeRole.VOTER, NodeRole.LEARNER) - self._lost
+            removed = vitals.nodes_with(NodeRole.GONE)
+            self._doubt.heard(peer, vitals.term, log_end, members - {self._raft_id}, removed)
         if vitals.last_index < acknowledged and vitals.term <= self._candidate.term:
             detail = (
                 f"node {peer} acknowledged the log up to index {acknowledged} but has it only up "

@@ -35,7 +35,8 @@ starts with the genesis membership, so it waits instead for the peers that accep
 Everything that it lost predates the recovery and is on those peers.
 
 Neither kind of node waits for a peer that all responding peers report as removed. They have applied
-the removal, so they also have every entry that was committed before it.
+the removal, so they also have every entry that was committed before it. Later entries may be only
+on nodes that have joined since, so it waits for all members that those peers report instead.
 """
 
 import asyncio
@@ -200,29 +201,48 @@ class StaleReplicaGuard:
     def __init__(self, others: Collection[int]) -> None:
         self._others = frozenset(others)
         self._heard: dict[int, frozenset[int]] = {}  # the nodes that each reports as removed
+        self._members: set[int] = set()  # the members that any peer has reported
         self._term = 0
         self._furthest: LogEnd = (0, 0)
 
     @property
+    def peers(self) -> frozenset[int]:
+        """The nodes whose reports count: those in this node's membership and, in place of a
+        removed one, all members that peers have reported.
+        """
+        is_skipping = (self._others & self._removed) - self._heard.keys()
+        return self._others | self._members if is_skipping else self._others
+
+    @property
     def silent(self) -> tuple[int, ...]:
         """The peers that have not reported their term and log position yet."""
-        reports = self._heard.values()
-        removed = frozenset.intersection(*reports) if reports else frozenset()
-        return tuple(sorted(self._others - self._heard.keys() - removed))
+        return tuple(sorted(self.peers - self._heard.keys() - self._removed))
+
+    @property
+    def _removed(self) -> frozenset[int]:
+        return frozenset.intersection(*self._heard.values()) if self._heard else frozenset()
 
     def change_others(self, others: Collection[int]) -> None:
         self._others = frozenset(others)
 
-    def heard(self, peer: int, term: int, log_end: LogEnd, removed: Collection[int] = ()) -> None:
-        """Records a peer's term, its last log position, and the nodes that it knows were removed.
+    def heard(
+        self,
+        peer: int,
+        term: int,
+        log_end: LogEnd,
+        members: Collection[int] = (),
+        removed: Collection[int] = (),
+    ) -> None:
+        """Records a peer's term, its last log position, and its view of the other nodes.
 
         The first report suffices, because it is newer than anything that this node lost. A later
         one counts only if it adds the removal of a peer that is still awaited.
         """
         known = self._heard.get(peer)
         awaited = frozenset(removed).intersection(self.silent)
-        if peer in self._others and (known is None or not awaited <= known):
+        if peer in self.peers and (known is None or not awaited <= known):
             self._heard[peer] = frozenset(removed) | (known or frozenset())
+            self._members.update(members)
             self._term = max(self._term, term)
             self._furthest = max(self._furthest, log_end)
 

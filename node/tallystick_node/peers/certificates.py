@@ -197,10 +197,18 @@ def is_good_certificate(certificate_pem: bytes, key: bytes, ca_pem: bytes) -> bo
         authorities = x509.load_pem_x509_certificates(ca_pem)
         return (
             transport_identity(certificate_pem) == key
-            and all(is_issued_by(each, above) for each, above in pairwise(chain))
+            and all(is_issued_by(each, above) and _is_ca(above) for each, above in pairwise(chain))
             and any(is_issued_by(chain[-1], authority) for authority in authorities)
         )
     except ValueError:
+        return False
+
+
+def _is_ca(certificate: x509.Certificate) -> bool:
+    """Returns whether a certificate may sign others. A node's own certificate may not."""
+    try:
+        return certificate.extensions.get_extension_for_class(x509.BasicConstraints).value.ca
+    except x509.ExtensionNotFound:
         return False
 
 

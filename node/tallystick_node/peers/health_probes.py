@@ -64,14 +64,13 @@ class HealthProbe:
     durable_commit_index: int = 0
     nodes: bytes = field(default=b"", repr=False, compare=False)
 
-    @property
-    def removed(self) -> frozenset[int]:
-        """The Raft ids of the nodes that have left, according to `nodes`."""
+    def nodes_with(self, *roles: NodeRole) -> frozenset[int]:
+        """Returns the Raft ids that have one of `roles` according to `nodes`."""
         try:
             rows = [NodeRow.decode(row) for row in NodeRow.split(self.nodes)]
         except (LedgerError, ValueError):
             return frozenset()
-        return frozenset(row.raft_id for row in rows if row.role is NodeRole.GONE)
+        return frozenset(row.raft_id for row in rows if row.role in roles)
 
     def know_rules(self, version: int) -> bool:
         """Returns whether the node supports rules `version`, and not just a draft of it."""
