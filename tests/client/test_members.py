@@ -22,7 +22,9 @@ from tallystick.transport.nodes import NodePool
 from tallystick_cluster import pki
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.members_file import MembersFile, file_name
+from tallystick_ledger.proofs import merkle
 from tallystick_ledger.proofs.receipts import SignedReceipt
+from tallystick_ledger.records import NodeRole
 from tallystick_proto.transport import wire
 from tallystick_proto.v1 import ledger_pb2 as pb
 
@@ -260,3 +262,18 @@ def test_a_client_never_trusts_the_authorities_of_its_machine() -> None:
     file = MembersFile(ledger.genesis, tuple(steps))
     trusted = authorities(AUTHORITY.certificate_pem, file, file.verify(ledger.genesis))
     assert trusted == AUTHORITY.certificate_pem
+
+
+async def test_a_change_that_is_proved_by_a_later_checkpoint_is_rejected() -> None:
+    """A backup could not use the proof, and the profile would keep it for good."""
+    ledger = Ledger()
+    ledger.invite(4)
+    exact = ledger.step(NodeRole.LEARNER, 4, 1, (1, 2, 3))
+    ledger.invite(5)
+    path = merkle.inclusion_proof([each.leaf_hash() for each in ledger.leaves], exact.leaf_index)
+    late = replace(exact, log_path=tuple(path), checkpoint=ledger.checkpoint((1, 2, 3)))
+    for step, number in ((late, 0), (exact, 1)):
+        async with telling(node := Teller(1, (step,))):
+            pool, members = client_of(ledger.genesis, node.place)
+            assert (await members.refresh()).newest.number == number
+            await pool.close()

@@ -3,6 +3,7 @@
 import shutil
 import time
 from dataclasses import replace
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 import pytest_asyncio
@@ -15,11 +16,11 @@ from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.records import NodeKeys, NodeRole
 from tallystick_ledger.signing.keys import SigningKey
 from tallystick_ledger.state_rows import NodeRow
-from tallystick_node.peers import connections
+from tallystick_node.peers import connections, transport
 from tallystick_node.peers.handshake import Handshakes
 from tallystick_node.peers.health_probes import HealthProbe
 from tallystick_node.peers.identity import IDENTITY_DIRECTORY, NODES_FILE, create_seeds
-from tallystick_node.peers.wire import Hello
+from tallystick_node.peers.wire import Hello, Refusal
 
 
 @pytest_asyncio.fixture
@@ -173,3 +174,12 @@ async def test_accomplices_go_with_the_keys_that_named_them(cluster, monkeypatch
     change_keys(cluster, thief, transport_identity=b"n" * 32)
     await cluster.until(link._link.ended.done, "its open link ends")
     assert await caller.refusal(node.raft_id, address, b"C", hello, []) == "unknown_peer"
+
+
+@pytest.mark.parametrize(("address", "is_believed"), [("recorded:1", True), ("abandoned:1", False)])
+async def test_ended_keys_can_disown_a_node_only_at_the_recorded_address(address, is_believed):
+    stream = Mock(addresses=("recorded:1", "abandoned:1"), address=address)
+    stream._may_answer.return_value = False
+    greeting = AsyncMock(side_effect=transport.PeerRefusalError(Refusal.UNKNOWN_PEER, "who?"))
+    with pytest.raises(transport.PeerRefusalError if is_believed else transport._PeerMismatchError):
+        await transport.PeerStream._greet(stream, Mock(), greeting())

@@ -7,14 +7,16 @@ import os
 from contextlib import nullcontext
 from dataclasses import replace
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 from tests.client.fake_node import make_genesis
 
-from tallystick.errors import ConfigurationError
+from tallystick.errors import ConfigurationError, ConnectionFailed
 from tallystick_admin.commands.addresses import NodeAddresses
 from tallystick_admin.commands.join import _certify, _check, _make, make_keys
 from tallystick_cluster import agreed_membership, pki
+from tallystick_cluster.agreed_membership import agreed_restorations
 from tallystick_cluster.errors import ClusterError
 from tallystick_ledger.genesis import GenesisNode
 from tallystick_ledger.governance.membership import Membership
@@ -277,3 +279,10 @@ def test_carried_over_names_never_pass_for_another_node(tmp_path: Path, name: st
     _check(answer, answer.fingerprint, MEMBERSHIP, None, ["lb.example", "::1", "127.0.0.1"])
     with pytest.raises(JoiningError, match="impersonate another node"):
         _check(answer, answer.fingerprint, MEMBERSHIP, None, [name])
+
+
+def test_a_new_node_learns_of_restores_from_a_majority() -> None:
+    client = Mock(endpoints=("a:1", "b:1", "c:1"))
+    client.proofs.restorations.side_effect = [ConnectionFailed("the log is empty"), ()]
+    assert agreed_restorations(client, MEMBERSHIP) == b""
+    client.proofs.restorations.assert_called_with(quorum=MEMBERSHIP.majority)
