@@ -24,7 +24,6 @@ from tallystick_ledger.proofs.checkpoints import Checkpoint
 from tallystick_ledger.proofs.signed_notes import Note
 from tallystick_node.backups.files import Backup, BackupError
 from tallystick_node.backups.writer import Writer
-from tallystick_node.directory_sync import replace_file
 from tallystick_node.throttle import Throttle
 
 MIB: Final = 1024 * 1024
@@ -58,10 +57,12 @@ def back_up(
     restorations, complaints = client.proofs.restorations(quorum=needed), list[str]()
     if restorations != backup.restorations:
         backup.write_restorations(restorations)
-    if (members := client.proofs.members()).steps:
-        path = backup.directory / file_name(members.genesis.ledger_id)
-        replace_file(path, members.encode().encode())
-        writer.use_proofs(members.steps)
+    # Read the saved file first, so that a slow run cannot overwrite a newer one in a bucket.
+    name = file_name(backup.genesis.ledger_id)
+    saved, members = backup.storage.read(name), client.proofs.members()
+    if members.steps and saved != (content := members.encode().encode()):
+        backup.storage.write(name, content)
+    writer.use_proofs(members.steps)
     if writer.tree_size > end:
         _explain(client, known)
     while end:

@@ -4,16 +4,16 @@ A file is replaced only by one with the checksum that the manifest lists, so no 
 a failed repair changes nothing.
 """
 
-import os
+import tempfile
 import time
+from dataclasses import replace
 
 from tallystick_core import block_header
 
 from tallystick import Client
 from tallystick.errors import AccessDenied, TallystickError
-from tallystick_node.backups.files import Backup, BackupError, DamagedBackupError, Part, hash_of
-from tallystick_node.backups.writer import lock
-from tallystick_node.directory_sync import private, sync_directory
+from tallystick_node.backups.files import Backup, BackupError, DamagedBackupError
+from tallystick_node.backups.log_files import Appender, Part
 from tallystick_node.throttle import Throttle
 
 
@@ -21,20 +21,20 @@ def repair(client: Client, backup: Backup, pace: Throttle) -> list[str]:
     """Verifies all log files, fetches the damaged ones again, and returns their names.
 
     Raises:
-        BackupError: No node provided a file, or another process is writing to the backup.
+        BackupError: No node provided a file.
+        StorageError: The storage is unreachable, or another process is writing to the backup.
         OSError: A file cannot be written.
         TallystickError: No node is reachable, or the key may not read the log.
     """
-    repaired, descriptor = list[str](), lock(backup)
-    try:
+    repaired = list[str]()
+    with backup.lock():
         for part in backup.contents.parts:
             try:
                 backup.verify(part)
             except DamagedBackupError:
                 _replace(client, backup, part, pace)
+                backup.verify(part)
                 repaired.append(part.name)
-    finally:
-        os.close(descriptor)
     return repaired
 
 
@@ -55,25 +55,18 @@ def _replace(client: Client, backup: Backup, part: Part, pace: Throttle) -> None
 
 
 def _fetch(client: Client, endpoint: str, backup: Backup, part: Part, pace: Throttle) -> None:
-    path, sequence = backup.directory / part.name, part.first_sequence
-    unfinished = path.with_suffix(".new")
-    path.parent.mkdir(mode=0o700, exist_ok=True)
-    try:
-        with open(unfinished, "wb", opener=private) as file:
-            while file.tell() < part.size_bytes:
-                page = client.proofs.blocks(sequence, endpoint=endpoint)
-                if not page:
-                    raise BackupError("the node is missing part of the log")
-                for block, _ in page:
-                    header = block_header(block)
-                    sequence = header.first_sequence + header.record_count
-                    time.sleep(pace.rest_s(file.write(block[: part.size_bytes - file.tell()])))
-            file.flush()
-            os.fsync(file.fileno())
-            os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
-        if hash_of(unfinished, part.size_bytes).hexdigest() != part.sha256:
+    sequence = part.first_sequence
+    with tempfile.TemporaryFile() as file:
+        copy = Appender(file, replace(part, size_bytes=0))
+        while copy.size_bytes < part.size_bytes:
+            page = client.proofs.blocks(sequence, endpoint=endpoint)
+            if not page:
+                raise BackupError("the node is missing part of the log")
+            for block, _ in page:
+                header = block_header(block)
+                sequence = header.first_sequence + header.record_count
+                copy.write(block[: part.size_bytes - copy.size_bytes])
+                time.sleep(pace.rest_s(len(block)))
+        if copy.flush() != part:
             raise BackupError("the node's log does not match the file's checksum")
-        unfinished.rename(path)
-        sync_directory(path.parent)
-    finally:
-        unfinished.unlink(missing_ok=True)
+        backup.storage.replace(part.name, file)

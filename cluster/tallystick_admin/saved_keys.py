@@ -19,9 +19,10 @@ from cryptography.hazmat.primitives.serialization import (
     load_pem_private_key,
 )
 
-from tallystick.texts.members_files import authorities, read_given
+from tallystick.texts.members_files import authorities
+from tallystick_admin.backup_locations import members_in
 from tallystick_cluster import pki
-from tallystick_ledger.governance.members_file import History, MembersFile, file_name
+from tallystick_ledger.governance.members_file import History, MembersFile
 from tallystick_ledger.governance.membership import Membership
 from tallystick_node.backups.files import Backup
 from tallystick_node.config import NodeConfig
@@ -47,11 +48,7 @@ class LedgerKeys:
     @classmethod
     def from_backup(cls, backup: Backup) -> Self:
         """Reads and verifies a backup's members file, raising `InvalidArgument` if invalid."""
-        genesis = backup.genesis
-        path = backup.directory / file_name(genesis.ledger_id)
-        file, history = MembersFile(genesis), History.from_genesis(genesis)
-        if path.exists():
-            file, history = read_given(path, genesis)
+        file, history = members_in(backup, backup.genesis)
         return cls(file, history, history.at(backup.contents.tree.size))
 
     def trusted(self, ca_pem: bytes) -> bytes:
@@ -89,7 +86,7 @@ class LedgerKeys:
             )
         raise ValueError("the key is not the current or next key of any node of the ledger")
 
-    def problem_with(self, directory: Path, backup: Path) -> str:
+    def problem_with(self, directory: Path, backup: str) -> str:
         """Returns why a node restored from the keys in `directory` would not work, or ""."""
         try:
             raft_id = NodeConfig.load(directory).raft_id

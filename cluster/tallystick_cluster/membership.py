@@ -150,7 +150,7 @@ def follow_restore(layout: ClusterLayout, backup: Backup) -> None:
     """
     members = backup.contents.membership(backup.genesis).members
     directories = {raft_id: layout.node_directory(raft_id) for raft_id in members}
-    decision = (backup.directory / RESTORED_FILE).read_bytes()
+    decision = backup.storage.read(RESTORED_FILE)
     if not all(
         (each / RESTORED_FILE).exists() and (each / RESTORED_FILE).read_bytes() == decision
         for each in directories.values()

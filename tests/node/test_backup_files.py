@@ -1,6 +1,8 @@
 """Backup files across membership changes, and the repair of damaged ones."""
 
 import asyncio
+import gzip
+import io
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
@@ -66,10 +68,10 @@ async def test_damage_is_located_and_repaired(world: World, tmp_path: Path) -> N
     await run(world, backup, part_bytes=2_000)
     first, *_, last = backup.contents.parts
     path = tmp_path / first.name
-    with path.open("rb") as file:
-        one, two, *_ = FileBlocks(file)
-    damaged = bytearray(path.read_bytes())
-    damaged[len(one + two) - 1] ^= 1
+    log = gzip.decompress(path.read_bytes())
+    one, two, *_ = FileBlocks(io.BytesIO(log))
+    damaged = bytearray(gzip.compress(one) + gzip.compress(log[len(one) :]))
+    damaged[-20] ^= 1
     path.write_bytes(damaged)
     (tmp_path / last.name).unlink()
     start = block_header(two).first_sequence

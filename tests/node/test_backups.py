@@ -1,6 +1,7 @@
 """Backs up an in-process node and restores a node from the backup."""
 
 import asyncio
+import gzip
 import hashlib
 import json
 import shutil
@@ -41,8 +42,10 @@ from tallystick_ledger.records import Scope
 from tallystick_node.admin.audit import AuditError, FileBlocks, audit
 from tallystick_node.app import Node
 from tallystick_node.applying.segment_writer import Cutter
-from tallystick_node.backups.files import CONTENTS_FILE, Backup, BackupError, Part
+from tallystick_node.backups.files import CONTENTS_FILE, Backup, BackupError
+from tallystick_node.backups.log_files import Part
 from tallystick_node.backups.restore import check_directory, make_node
+from tallystick_node.backups.storage import StorageError
 from tallystick_node.backups.writer import Writer
 from tallystick_node.config import CONFIG_FILE, NodeConfig
 from tallystick_node.errors import AlreadyInitialisedError, NotInitialisedError
@@ -129,14 +132,14 @@ async def test_a_second_run_copies_only_what_is_new(world: World, backup: Backup
     first = backup.contents
     assert first.next_sequence == world.node.kernel.status().next_sequence
     assert len(first.parts) > 3
-    files = {part.name: (backup.directory / part.name).stat() for part in first.parts}
+    files = {part.name: (backup.storage.path / part.name).stat() for part in first.parts}
     await pay(world)
     await run(world, backup, part_bytes=2_000)
-    again = Backup(backup.directory)
+    again = Backup(backup.storage.path)
     assert again.contents == backup.contents
     assert again.contents.parts[: len(first.parts) - 1] == first.parts[:-1]
     for part in first.parts[:-1]:
-        now = (backup.directory / part.name).stat()
+        now = (backup.storage.path / part.name).stat()
         assert (now.st_ino, now.st_mtime_ns) == (
             files[part.name].st_ino,
             files[part.name].st_mtime_ns,
@@ -181,7 +184,7 @@ async def test_a_node_that_gives_another_log_is_not_believed(world: World, backu
     ):
         with pytest.raises(BackupError, match=why):
             await run(world, backup, spoil=spoil)
-        assert Backup(backup.directory).contents.tree.size == 0
+        assert Backup(backup.storage.path).contents.tree.size == 0
     await run(world, backup)
     assert audited(backup) == world.node.kernel.state_digest()
 
@@ -209,20 +212,24 @@ async def test_another_node_helps_out(
 async def test_a_run_that_ended_halfway_is_written_over(world: World, backup: Backup) -> None:
     await run(world, backup)
     (part,) = backup.contents.parts
-    path = backup.directory / part.name
+    path = backup.storage.path / part.name
     with path.open("ab") as file:
         file.write(b"half of a block")
     await pay(world)
     await run(world, backup)
-    assert path.stat().st_size == backup.contents.parts[0].size_bytes > part.size_bytes
+    assert (
+        len(gzip.decompress(path.read_bytes()))
+        == backup.contents.parts[0].size_bytes
+        > part.size_bytes
+    )
     assert audited(backup) == world.node.kernel.state_digest()
 
 
 async def test_damage_is_found_and_stops_the_next_run(world: World, backup: Backup) -> None:
     await run(world, backup)
-    path = backup.directory / backup.contents.parts[0].name
+    path = backup.storage.path / backup.contents.parts[0].name
     whole = path.read_bytes()
-    for damaged in (whole[:-1], whole[:100] + b"\0" + whole[101:], None):
+    for damaged in (whole[:-1], whole[:100] + bytes([whole[100] ^ 1]) + whole[101:], None):
         if damaged is None:
             path.unlink()
         else:
@@ -243,24 +250,24 @@ async def test_who_edits_a_back_up_and_its_hashes_is_found_out(
     with backup.log() as log:
         blocks = [*FileBlocks(log)]
     shorter = b"".join(blocks[:-1])
-    (backup.directory / part.name).write_bytes(shorter)
-    hashed = Part(part.first_sequence, len(shorter), hashlib.sha256(shorter).hexdigest())
+    (backup.storage.path / part.name).write_bytes(gzip.compress(shorter))
+    hashed = Part(part.first_sequence, len(shorter), hashlib.sha256(shorter).hexdigest(), gzip=True)
     edited = replace(backup.contents, parts=(hashed,))
-    (backup.directory / CONTENTS_FILE).write_bytes(edited.encode())
-    found = Backup(backup.directory)
+    (backup.storage.path / CONTENTS_FILE).write_bytes(edited.encode())
+    found = Backup(backup.storage.path)
     found.read_back()
     with pytest.raises(AuditError, match="this log is shorter"):
         audited(found)
     edited = replace(edited, tree=Frontier().extended([bytes(32)] * (edited.tree.size - 1)))
-    (backup.directory / CONTENTS_FILE).write_bytes(edited.encode())
+    (backup.storage.path / CONTENTS_FILE).write_bytes(edited.encode())
     with pytest.raises(BackupError, match="does not match the checkpoint that nodes signed"):
-        Backup(backup.directory).signed()
+        Backup(backup.storage.path).signed()
 
 
 @pytest.mark.parametrize(
     "change",
     [
-        {"format": 2},
+        {"format": 3},
         {"next_sequence": 0},
         {"next_sequence": "7"},
         {"rules_version": 99},
@@ -274,10 +281,10 @@ async def test_who_edits_a_back_up_and_its_hashes_is_found_out(
 async def test_contents_that_make_no_sense_are_refused(
     backup: Backup, change: dict[str, Any]
 ) -> None:
-    path = backup.directory / CONTENTS_FILE
+    path = backup.storage.path / CONTENTS_FILE
     path.write_text(json.dumps(json.loads(path.read_text()) | change))
     with pytest.raises(BackupError):
-        Backup(backup.directory)
+        Backup(backup.storage.path)
 
 
 async def test_nodes_that_join_are_signed_for_by_those_before(
@@ -307,7 +314,7 @@ async def test_nodes_that_join_are_signed_for_by_those_before(
     writer.add(blocks[-1], b"")
     writer.keep(ledger.checkpoint((2, 3)))
     writer.close()
-    again = Backup(backup.directory)
+    again = Backup(backup.storage.path)
     signed = again.signed()
     assert signed is not None
     assert (signed.cosigners, signed.node_count) == ({2, 3}, 3)
@@ -315,12 +322,12 @@ async def test_nodes_that_join_are_signed_for_by_those_before(
     assert writer.membership.voters == {1, 2, 3, 4}
     writer.keep(ledger.checkpoint((3, 4)))
     writer.close()
-    assert Backup(backup.directory).signed() != signed
+    assert Backup(backup.storage.path).signed() != signed
 
 
 async def test_one_process_at_a_time_writes_a_back_up(backup: Backup) -> None:
     writer = Writer(backup)
-    with pytest.raises(BackupError, match="another process"):
+    with pytest.raises(StorageError, match="another process"):
         Writer(backup)
     writer.close()
     Writer(backup).close()
@@ -328,7 +335,7 @@ async def test_one_process_at_a_time_writes_a_back_up(backup: Backup) -> None:
 
 async def test_a_full_directory_is_no_new_back_up(backup: Backup) -> None:
     with pytest.raises(BackupError, match="is not empty"):
-        Backup.create(backup.directory, backup.genesis)
+        Backup.create(backup.storage.path, backup.genesis)
 
 
 def decided(operator: SigningKey, backup: Backup) -> Note:
@@ -357,15 +364,15 @@ async def test_who_edits_a_decision_decides_nothing(
     await run(world, backup)
     home = kept(world, tmp_path / "node-1")
     with pytest.raises(InvalidArgument, match="have not signed a decision"):
-        restore(Options(), backup.directory, [home])
+        restore(Options(), backup.storage.path, [home])
     good = decided(world.operator, backup)
-    path = backup.directory / RESTORED_FILE
+    path = backup.storage.path / RESTORED_FILE
     path.write_text(good.encode().replace("restored/v1", "restored/v2"))
     with pytest.raises(CommandFailed, match="invalid restore statement"):
-        restore(Options(), backup.directory, [home])
+        restore(Options(), backup.storage.path, [home])
     path.write_text(good.encode().replace("\n-\n", f"\n{'A' * 43}=\n"))
     with pytest.raises(CommandFailed, match="invalid signature"):
-        restore(Options(), backup.directory, [home])
+        restore(Options(), backup.storage.path, [home])
     assert not (home / INCARNATION_FILE).exists()
 
 
@@ -376,11 +383,11 @@ async def test_a_ledger_that_lives_is_not_given_up(
     home = world.layout.directory
     monkeypatch.setenv("TALLYSTICK_PROFILE", str(home))
     decide = partial(
-        restore, Options(key=Path("operator")), backup.directory, decide=True, yes=True
+        restore, Options(key=Path("operator")), backup.storage.path, decide=True, yes=True
     )
     with pytest.raises(InvalidArgument, match="Cannot restore a running ledger"):
         await asyncio.to_thread(decide)
-    assert not (backup.directory / RESTORED_FILE).exists()
+    assert not (backup.storage.path / RESTORED_FILE).exists()
 
 
 async def test_a_node_with_another_log_adds_nothing(tmp_path: Path) -> None:

@@ -21,17 +21,18 @@ from tallystick.errors import (
 )
 from tallystick.texts.members_files import read_given
 from tallystick_admin.backup import MIB, back_up
+from tallystick_admin.backup_locations import members_in, storage_at
 from tallystick_admin.backup_repair import repair
 from tallystick_admin.commands.audit import open_store
-from tallystick_cluster.commands.error_conversion import reason_of
+from tallystick_cluster.commands.error_conversion import command_errors, reason_of
 from tallystick_cluster.commands.progress import progress
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.members_file import file_name
 from tallystick_node.backups.files import CONTENTS_FILE, Backup, BackupError, DamagedBackupError
 from tallystick_node.backups.restore import add_log_of
+from tallystick_node.backups.storage import Storage, StorageError
 from tallystick_node.backups.writer import Writer
 from tallystick_node.config import NodeConfig
-from tallystick_node.directory_sync import replace_file
 from tallystick_node.errors import NodeError
 from tallystick_node.launch import processor_count
 from tallystick_node.peers.identity import NodeIdentity
@@ -44,9 +45,10 @@ app = typer.Typer(help="Back up the log incrementally and verify it.")
 def backup(
     options: Options,
     directory: Annotated[
-        Path,
+        str,
         typer.Argument(
-            help="Backup directory. If it is empty or missing, a new backup is created."
+            help="Backup directory, or s3://BUCKET/PREFIX. If it is empty or missing, a new backup "
+            "is created."
         ),
     ],
     node: Annotated[
@@ -81,15 +83,16 @@ def backup(
             "--repair cannot be used with --from.",
             advice="To replace a damaged backup, use --from with an empty directory.",
         )
+    storage = storage_at(directory)
     if node is not None:
-        options.print(_add_from(node, directory))
+        options.print(_add_from(node, storage))
         return
     with options.session() as opened:
         if opened.client.genesis is None:
             raise ConfigurationError(
                 "The profile has no genesis file, which is needed for the nodes' public keys."
             )
-        found = _open(directory, opened.client.genesis)
+        found = _open(storage, opened.client.genesis)
         before = found.contents
         if repairs:
             _repair(opened.client, found, rate)
@@ -112,10 +115,10 @@ def backup(
     options.print(_report(found, found.contents.tree.size - before.tree.size))
 
 
-def _add_from(node: Path, directory: Path) -> Report:
+def _add_from(node: Path, storage: Storage) -> Report:
     try:
         identity = NodeIdentity.load(node, NodeConfig.load(node).raft_id)
-        found = _open(directory, identity.genesis)
+        found = _open(storage, identity.genesis)
         before, threads = found.contents, processor_count()
         writer = Writer(found, threads=threads)
         try:
@@ -144,26 +147,26 @@ def _add_from(node: Path, directory: Path) -> Report:
 def _take_members_file(node: Path, found: Backup, writer: Writer) -> None:
     """Saves and uses the node's members file, unless the backup has a longer one."""
     name = file_name(found.genesis.ledger_id)
-    paths = [each / name for each in (node, found.directory) if (each / name).exists()]
-    if files := [read_given(path, found.genesis)[0] for path in paths]:
-        longest = max(files, key=lambda each: len(each.steps))
-        replace_file(found.directory / name, longest.encode().encode())
-        writer.use_proofs(longest.steps)
+    files = [read_given(node / name, found.genesis)[0]] if (node / name).exists() else []
+    longest = max([*files, members_in(found, found.genesis)[0]], key=lambda each: len(each.steps))
+    if files:
+        found.storage.write(name, longest.encode().encode())
+    writer.use_proofs(longest.steps)
 
 
-def _open(directory: Path, genesis: Genesis) -> Backup:
-    """Opens or creates a backup directory, and checks that it is for this ledger."""
+def _open(storage: Storage, genesis: Genesis) -> Backup:
+    """Opens or creates a backup, and checks that it is for this ledger."""
     try:
-        if (directory / CONTENTS_FILE).exists():
-            found = Backup(directory)
-        else:
-            found = Backup.create(directory, genesis)
+        is_new = storage.read(CONTENTS_FILE) is None
+        found = Backup.create(storage, genesis) if is_new else Backup(storage)
     except OSError as error:
-        raise CommandFailed(f"Failed to write {directory}: {error.strerror}.") from error
+        raise CommandFailed(f"Failed to write {storage}: {error.strerror}.") from error
+    except StorageError as error:
+        raise CommandFailed(f"Failed to open {storage}: {error}.") from error
     except BackupError as error:
         raise CommandFailed(f"The backup is incomplete or corrupt: {error}.") from error
     if found.genesis.ledger_id != genesis.ledger_id:
-        raise CommandFailed(f"{directory} is a backup of another ledger.")
+        raise CommandFailed(f"{storage} is a backup of another ledger.")
     return found
 
 
@@ -200,7 +203,7 @@ def facts_of(found: Backup) -> tuple[dict[str, object], list[tuple[str, str]]]:
         "last_sequence": contents.next_sequence - 1,
         "envelopes": contents.tree.size,
         "size_bytes": sum(part.size_bytes for part in contents.parts),
-        "private_keys": [str(path) for path in keys],
+        "private_keys": keys,
     }
     facts = [("ledger", found.genesis.ledger_id.hex())]
     signed = found.signed()
@@ -220,7 +223,8 @@ def facts_of(found: Backup) -> tuple[dict[str, object], list[tuple[str, str]]]:
 
 
 def _report(found: Backup, added: int) -> Report:
-    data, facts = facts_of(found)
+    with command_errors():
+        data, facts = facts_of(found)
     came = f"{added:,} envelope{'' if added == 1 else 's'}" if added else "nothing"
     return Report(
         {**data, "added": added}, f"{_whole(found)}; {came} added since the last run.", facts

@@ -12,6 +12,7 @@ from tallystick.cli.support.options import Options
 from tallystick.cli.support.output import CommandFailed
 from tallystick.errors import ConfigurationError, ConnectionFailed, InvalidArgument
 from tallystick.texts.text_files import write_text
+from tallystick_admin.backup_locations import storage_at
 from tallystick_admin.commands.join import ledger_of
 from tallystick_admin.saved_keys import LedgerKeys
 from tallystick_cluster import pki
@@ -45,7 +46,7 @@ def renew(
         ),
     ] = None,
     backup: Annotated[
-        Path | None,
+        str | None,
         typer.Option(
             help="Ledger backup in which to look up a key that an earlier CA has certified. "
             "Default: ask the running ledger."
@@ -100,9 +101,9 @@ def _renew(
     return certificate
 
 
-def _ledger_keys(options: Options, backup: Path | None) -> LedgerKeys:
+def _ledger_keys(options: Options, backup: str | None) -> LedgerKeys:
     if backup is not None:
-        return LedgerKeys.from_backup(Backup(backup))
+        return LedgerKeys.from_backup(Backup(storage_at(backup)))
     try:
         with options.session() as opened:
             _, _, membership = ledger_of(options, opened)

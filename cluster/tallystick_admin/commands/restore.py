@@ -23,7 +23,8 @@ from tallystick.errors import ConfigurationError, InvalidArgument, TallystickErr
 from tallystick.errors.missing_extras import not_installed
 from tallystick.keys.keyfile import Signer, read_key_file
 from tallystick.profile import find_key
-from tallystick.texts.members_files import find_history
+from tallystick.texts.members_files import read_given
+from tallystick_admin.backup_locations import members_in, storage_at
 from tallystick_admin.commands.audit import read_signed, roots_of
 from tallystick_admin.commands.backup import facts_of
 from tallystick_admin.saved_keys import LedgerKeys
@@ -53,6 +54,9 @@ from tallystick_node.peers.identity import IDENTITY_DIRECTORY
 _ANSWER_WITHIN_S: Final = 2.0
 _SECOND_NS: Final = 1_000_000_000
 
+_Location = Annotated[
+    str, typer.Argument(help="Backup directory, or s3://BUCKET/PREFIX.", metavar="BACKUP")
+]
 _Members = Annotated[
     Path | None,
     typer.Option(
@@ -74,7 +78,7 @@ app = typer.Typer(help="Verify a backup, or restore the ledger from it.")
 @app.command()
 def restore(
     options: Options,
-    directory: Annotated[Path, typer.Argument(help="Backup directory.", metavar="BACKUP")],
+    directory: _Location,
     nodes: Annotated[
         list[Path] | None,
         typer.Argument(
@@ -124,13 +128,13 @@ def restore(
     invalid, or if a key backup given with --keep would not restore its node.
     """
     try:
-        found = Backup(directory)
+        found = Backup(storage_at(directory))
         by_id = {NodeConfig.load(each).raft_id: each for each in ended or ()}
         ends = add_all(found, by_id, threads=processor_count()) if by_id else {}
         trusted = found.genesis if genesis is None else read_genesis(genesis)
         notes = _standing(found)
         before = [each for each in _texts(notes) if each.size < found.contents.tree.size]
-        history = find_history(trusted, members, directory)
+        _, history = read_given(members, trusted) if members else members_in(found, trusted)
         shown, _ = split_discarded(read_signed(signed or (), history), before)
         audited = _check(found, trusted, shown)
         lost = missing(found.contents.tree.size, shown)
@@ -185,7 +189,7 @@ def _check(found: Backup, genesis: Genesis, shown: Sequence[Signed]) -> Audited:
 
 def _problems(found: Backup, directories: Sequence[Path]) -> list[str]:
     keys = LedgerKeys.from_backup(found)
-    return [why for each in directories if (why := keys.problem_with(each, found.directory))]
+    return [why for each in directories if (why := keys.problem_with(each, str(found.storage)))]
 
 
 def _check_keys(found: Backup, paths: Sequence[Path]) -> str:
@@ -241,7 +245,7 @@ def _state(found: Backup, notes: Sequence[Note], audited: Audited) -> str:
     if not notes or not _is_here(found, notes[-1]):
         return f"The backup is complete up to record {last:,}. Nothing was restored."
     if awaited := _awaited(found, notes[-1], audited):
-        return f"{awaited}: `tallystick restore {found.directory} --decide`."
+        return f"{awaited}: `tallystick restore {found.storage} --decide`."
     return f"It is decided: the ledger goes on after record {last:,}."
 
 

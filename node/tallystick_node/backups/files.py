@@ -1,9 +1,10 @@
-"""The on-disk layout of a backup: a manifest and a series of log files.
+"""The layout of a backup: a manifest and a series of log files.
 
 | file | contents |
 |---|---|
 | genesis.bin | the ledger's genesis |
-| log/NUMBER.log | concatenated blocks (format.md section 8), from this sequence number |
+| log/NUMBER.log.gz | compressed blocks (format.md section 8), from this sequence number |
+| log/NUMBER.log | the same without compression, as written in format 1 |
 | backup.json | the manifest: file lengths and SHA-256, the log tree, and its signed checkpoint |
 | RESTORED | the ledger's restorations, if any (governance/restore.py) |
 
@@ -13,22 +14,20 @@ recorded end, which the next run overwrites.
 
 Incoming blocks are validated as a node would validate them: layout, sequence numbers, timestamps
 and signatures. They are committed once `keep` has verified that nodes signed the log tree that ends
-with them, and has read the file back from disk.
+with them, and has read the file back.
 
 An attacker who edits the files can also edit the hashes in the manifest, but cannot forge the
 signed checkpoint. `audit` and `restore` verify the log against that checkpoint, regardless of the
 hashes.
 """
 
-import hashlib
 import json
 import secrets
-from bisect import bisect_right
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from collections.abc import Iterator, Sequence
+from contextlib import closing, contextmanager, suppress
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
-from typing import IO, TYPE_CHECKING, Any, Final, Self
+from typing import Any, Final, Self
 
 from tallystick_core import block_header, check_block
 
@@ -45,21 +44,19 @@ from tallystick_ledger.proofs.merkle import Frontier
 from tallystick_ledger.proofs.signed_notes import Note
 from tallystick_ledger.records import Members
 from tallystick_node.admin.audit import AuditError, FileBlocks
-from tallystick_node.directory_sync import is_unused, replace_file
+from tallystick_node.backups import log_files
+from tallystick_node.backups.log_files import JoinedFiles, LogFileError, Part
+from tallystick_node.backups.storage import Directory, Storage
 from tallystick_node.errors import NodeError
 from tallystick_node.peers.identity import GENESIS_FILE, RESTORED_FILE
 
-if TYPE_CHECKING:
-    from hashlib import _Hash
-
 CONTENTS_FILE: Final = "backup.json"
-LOG_DIRECTORY: Final = "log"
-FORMAT: Final = 1
-# Limits the file size, because every run rereads the last file.
-PART_BYTES: Final = 256 * 1024 * 1024
+# Format 2 adds compressed log files. A backup without any is still written in format 1.
+_FORMATS: Final = (1, 2)
+# What an interrupted `Backup.create` can leave behind.
+_LEFTOVERS: Final = (GENESIS_FILE, "genesis.new", "backup.new")
 # Name suffixes of private key files.
 _OF_KEYS: Final = (".seed", ".key", "-key.pem")
-_CHUNK_BYTES: Final = 1024 * 1024
 _SEED_BYTES: Final = 32
 
 
@@ -69,26 +66,6 @@ class BackupError(NodeError):
 
 class DamagedBackupError(BackupError):
     """A log file of a backup is missing or does not match its checksum."""
-
-
-@dataclass(frozen=True, slots=True)
-class Part:
-    """The manifest entry for one log file of a backup. The file is named after `first_sequence`.
-
-    The size and the hex SHA-256 cover the committed bytes.
-    """
-
-    first_sequence: int
-    size_bytes: int
-    sha256: str
-
-    def __post_init__(self) -> None:
-        require_uint("first_sequence", self.first_sequence, MAX_U64, 1)
-        require_uint("size_bytes", self.size_bytes, MAX_U64)
-
-    @property
-    def name(self) -> str:
-        return f"{LOG_DIRECTORY}/{self.first_sequence:020}.log"
 
 
 @dataclass(frozen=True, slots=True)
@@ -135,7 +112,7 @@ class Contents:
     def encode(self) -> bytes:
         peaks = [peak.hex() for peak in self.tree.peaks]
         content = {
-            "format": FORMAT,
+            "format": 2 if any(part.gzip for part in self.parts) else 1,
             "next_sequence": self.next_sequence,
             "next_timestamp_ns": self.next_timestamp_ns,
             "rules_version": self.rules_version,
@@ -143,7 +120,10 @@ class Contents:
             "checkpoint": self.checkpoint,
             "members": self.members,
             "signers": self.signers,
-            "parts": [asdict(part) for part in self.parts],
+            "parts": [
+                {key: value for key, value in asdict(part).items() if value is not False}
+                for part in self.parts
+            ],
         }
         return json.dumps(content, indent=1).encode() + b"\n"
 
@@ -152,7 +132,7 @@ class Contents:
         """Parses a manifest, raising BackupError if it is malformed or unsupported."""
         try:
             content: dict[str, Any] = json.loads(data)
-            if content["format"] != FORMAT:
+            if content["format"] not in _FORMATS:
                 raise BackupError(
                     f"unsupported backup format {content['format']}: it was created by a later "
                     "release"
@@ -173,42 +153,60 @@ class Contents:
 
 
 class Backup:
-    """An existing backup directory, with its manifest in `contents`."""
+    """An existing backup in `storage`, with its manifest in `contents`.
 
-    def __init__(self, directory: Path) -> None:
+    Methods that access the storage may also raise `StorageError` or `OSError`.
+    """
+
+    def __init__(self, storage: Storage | Path) -> None:
         """Loads the genesis and the manifest, without reading any block.
 
         Raises:
             BackupError: The backup is missing or corrupt.
         """
-        self.directory = directory
+        self.storage = Directory(storage) if isinstance(storage, Path) else storage
+        self._digests: dict[tuple[Part, ...], bytes] = {}
         try:
-            self.genesis = Genesis.decode((directory / GENESIS_FILE).read_bytes())
-            self.contents = Contents.decode((directory / CONTENTS_FILE).read_bytes())
-        except FileNotFoundError as error:
-            raise BackupError(f"no backup found in {directory}") from error
+            self.genesis = Genesis.decode(self._read(GENESIS_FILE))
         except LedgerError as error:
             raise BackupError(f"{GENESIS_FILE} is corrupt: {error}") from error
+        self.contents = Contents.decode(self._read(CONTENTS_FILE))
 
     @classmethod
-    def create(cls, directory: Path, genesis: Genesis) -> Self:
-        """Creates an empty backup in a new or empty directory.
+    def create(cls, storage: Storage | Path, genesis: Genesis) -> Self:
+        """Creates an empty backup in a new or empty location.
 
         Raises:
-            BackupError: The directory is not empty.
-            OSError: The backup cannot be written.
+            BackupError: The location is not empty.
         """
-        if not is_unused(directory):
-            raise BackupError(f"{directory} is not empty and does not contain a backup")
-        (directory / LOG_DIRECTORY).mkdir(mode=0o700, parents=True, exist_ok=True)
-        replace_file(directory / GENESIS_FILE, genesis.encode())
-        empty = Contents(rules_version=genesis.rules_version)
-        replace_file(directory / CONTENTS_FILE, empty.encode())
-        return cls(directory)
+        storage = Directory(storage) if isinstance(storage, Path) else storage
+        with storage.lock():
+            if (
+                storage.read(CONTENTS_FILE) is not None
+                or any(name not in _LEFTOVERS for name in storage.names())
+                or storage.read(GENESIS_FILE) not in {None, genesis.encode()}
+            ):
+                raise BackupError(f"{storage} is not empty and does not contain a backup")
+            storage.write(GENESIS_FILE, genesis.encode())
+            storage.write(CONTENTS_FILE, Contents(rules_version=genesis.rules_version).encode())
+        return cls(storage)
+
+    @contextmanager
+    def lock(self) -> Iterator[None]:
+        """Locks the backup for writing, and reloads `contents`, which may be outdated by then."""
+        with self.storage.lock():
+            self.contents = Contents.decode(self._read(CONTENTS_FILE))
+            yield
+
+    def _read(self, name: str) -> bytes:
+        content = self.storage.read(name)
+        if content is None:
+            raise BackupError(f"no backup found in {self.storage}")
+        return content
 
     def write_restorations(self, notes: Sequence[Note]) -> None:
         """Stores the ledger's restore decisions. The last one may still lack signatures."""
-        replace_file(self.directory / RESTORED_FILE, encode_all(notes).encode())
+        self.storage.write(RESTORED_FILE, encode_all(notes).encode())
 
     @property
     def restorations(self) -> tuple[Note, ...]:
@@ -217,9 +215,9 @@ class Backup:
         Raises:
             BackupError: The restorations file is corrupt.
         """
-        path = self.directory / RESTORED_FILE
+        content = self.storage.read(RESTORED_FILE)
         try:
-            notes = parse_all(path.read_text(encoding="utf-8")) if path.exists() else ()
+            notes = () if content is None else parse_all(_text(content))
             check_all(notes[:-1], self.genesis)
         except ValueError as error:
             raise BackupError(f"{RESTORED_FILE} is corrupt: {error}") from error
@@ -248,40 +246,38 @@ class Backup:
             )
         return found
 
-    def private_keys(self) -> list[Path]:
+    def private_keys(self) -> list[str]:
         """Returns files that look like private keys, which a user may have copied in."""
-        found = (path for path in self.directory.rglob("*") if path.name.endswith(_OF_KEYS))
-        return sorted(path.relative_to(self.directory) for path in found)
+        return sorted(name for name in self.storage.names() if name.endswith(_OF_KEYS))
 
-    def read_back(self, on_read: Callable[[int], None] = lambda _: None) -> None:
+    def read_back(self) -> None:
         """Verifies every log file against its checksum.
-
-        Args:
-            on_read: Called with the number of bytes read since the last call.
 
         Raises:
             DamagedBackupError: A file is missing or was modified.
         """
         for part in self.contents.parts:
-            self.verify(part, on_read)
+            self.verify(part)
 
-    def verify(self, part: Part, on_read: Callable[[int], None] = lambda _: None) -> "_Hash":
-        """Verifies one log file against its checksum, and returns its hash object.
+    def verify(self, part: Part) -> None:
+        """Verifies one log file against its checksum.
 
         Raises:
             DamagedBackupError: The file is missing or was modified.
         """
         try:
-            found = hash_of(self.directory / part.name, part.size_bytes, on_read)
-        except BackupError as error:
-            why = str(error)
-        else:
-            if found.hexdigest() == part.sha256:
-                return found
-            why = f"{part.name} is corrupt: checksum mismatch"
-        raise DamagedBackupError(
-            f"{why}. The damage starts {self._damage_in(part)}. Run `tallystick backup "
-            f"{self.directory} --repair` to fetch the file again"
+            with self.storage.open(part.name) as file:
+                log_files.verify(file, part)
+        except OSError as error:
+            raise self.damaged(part, log_files.unreadable(part, error)) from error
+        except LogFileError as error:
+            raise self.damaged(part, error) from error
+
+    def damaged(self, part: Part, cause: LogFileError) -> DamagedBackupError:
+        """Returns an error that says where the damage in a file starts, and how to repair it."""
+        return DamagedBackupError(
+            f"{cause}. The damage starts {self._damage_in(part)}. Run `tallystick backup "
+            f"{self.storage} --repair` to fetch the file again"
         )
 
     def _damage_in(self, part: Part) -> str:
@@ -292,9 +288,9 @@ class Backup:
             0,
             part.size_bytes,
         )
-        path = self.directory / part.name
-        with suppress(OSError, AuditError, ValueError), path.open("rb") as file:
-            for block in FileBlocks(file):
+        joined = JoinedFiles(self.storage, [part])
+        with suppress(LogFileError, AuditError, ValueError), closing(joined):
+            for block in FileBlocks(joined):
                 check = check_block(
                     block,
                     ledger_id=genesis.ledger_id,
@@ -315,84 +311,27 @@ class Backup:
         return f"at record {sequence:,}"
 
     @contextmanager
-    def log(self) -> Iterator["JoinedFiles"]:
-        """Opens the backup's log files as a single readable stream."""
-        paths = [(self.directory / part.name, part.size_bytes) for part in self.contents.parts]
-        joined = JoinedFiles(paths)
+    def log(self) -> Iterator[JoinedFiles]:
+        """Opens the backup's log files as a single readable stream.
+
+        Raises:
+            DamagedBackupError: A file cannot be read, or the log differs from an earlier pass over
+                it. Whoever controls the storage thus cannot swap the log after it was audited.
+        """
+        parts = self.contents.parts
         try:
-            yield joined
-        finally:
-            joined.close()
+            with closing(JoinedFiles(self.storage, parts)) as joined:
+                yield joined
+        except LogFileError as error:
+            raise DamagedBackupError(str(error)) from error
+        if (digest := joined.digest) and self._digests.setdefault(parts, digest) != digest:
+            raise DamagedBackupError("the log files changed while they were being read")
 
 
 def is_backup(directory: Path) -> bool:
     return (directory / CONTENTS_FILE).is_file()
 
 
-class JoinedFiles:
-    """A seekable view of several files concatenated, with one file open at a time."""
-
-    def __init__(self, files: Iterable[tuple[Path, int]]) -> None:
-        """Accepts the path of each file and the number of bytes to use from it."""
-        self._paths: list[Path] = []
-        self._starts = [0]
-        for path, size_bytes in files:
-            self._paths.append(path)
-            self._starts.append(self._starts[-1] + size_bytes)
-        self._at = 0
-        self._open: tuple[int, IO[bytes]] | None = None
-
-    def seek(self, at: int) -> int:
-        self._at = at
-        return at
-
-    def read(self, size: int) -> bytes:
-        """Reads up to `size` bytes, crossing file boundaries as needed."""
-        found = b""
-        while len(found) < size and self._at < self._starts[-1]:
-            number = bisect_right(self._starts, self._at) - 1
-            file = self._file(number)
-            file.seek(self._at - self._starts[number])
-            part = file.read(min(size - len(found), self._starts[number + 1] - self._at))
-            if not part:
-                break  # the file was truncated, so the caller sees a short read
-            found += part
-            self._at += len(part)
-        return found
-
-    @property
-    def position(self) -> int:
-        return self._at
-
-    def close(self) -> None:
-        if self._open is not None:
-            self._open[1].close()
-            self._open = None
-
-    def _file(self, number: int) -> IO[bytes]:
-        if self._open is None or self._open[0] != number:
-            self.close()
-            self._open = (number, self._paths[number].open("rb"))
-        return self._open[1]
-
-
-def hash_of(
-    path: Path, size_bytes: int, on_read: Callable[[int], None] = lambda _: None
-) -> "_Hash":
-    """Returns the SHA-256 hash object of a file's first `size_bytes` bytes.
-
-    Raises:
-        BackupError: The file cannot be read or is too short.
-    """
-    found, left = hashlib.sha256(), size_bytes
-    try:
-        with path.open("rb") as file:
-            while left and (chunk := file.read(min(left, _CHUNK_BYTES))):
-                found.update(chunk)
-                left -= len(chunk)
-                on_read(len(chunk))
-    except OSError as error:
-        raise BackupError(f"failed to read {path}: {error.strerror}") from error
-    if left:
-        raise BackupError(f"{path} is truncated: {left:,} bytes are missing")
-    return found
+def _text(content: bytes) -> str:
+    """Decodes a file that operators send to each other, which may change its line endings."""
+    return content.decode().replace("\r\n", "\n")

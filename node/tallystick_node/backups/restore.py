@@ -103,9 +103,9 @@ def make_node(
     incarnation = secrets.token_bytes(INCARNATION_BYTES)
     (directory / _UNFINISHED).write_bytes(incarnation.hex().encode() + b"\n")
     replace_file(directory / RESTORED_FILE, encode_all(restorations).encode())
-    members = backup.directory / file_name(backup.genesis.ledger_id)
-    if members.exists():  # removed nodes cannot sign the membership changes again
-        replace_file(directory / members.name, members.read_bytes())
+    name = file_name(backup.genesis.ledger_id)
+    if members := backup.storage.read(name):  # removed nodes cannot sign the changes again
+        replace_file(directory / name, members)
     identity = NodeIdentity.with_incarnation(directory, raft_id, incarnation)
     if (directory / DATABASE_DIRECTORY).exists():
         shutil.rmtree(directory / DATABASE_DIRECTORY)  # incomplete, so no node has run on it

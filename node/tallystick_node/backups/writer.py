@@ -9,13 +9,11 @@ Nodes that have left cannot sign any more. Their signatures on each change come 
 file (`use_proofs`), and the log between two such changes is committed together with the later one.
 """
 
-import fcntl
-import hashlib
-import os
 import secrets
 from collections.abc import Iterable
-from dataclasses import dataclass, replace
-from typing import IO, TYPE_CHECKING, Final
+from contextlib import ExitStack
+from dataclasses import replace
+from typing import Final
 
 from tallystick_core import block_header, check_block
 
@@ -27,50 +25,11 @@ from tallystick_ledger.proofs.merkle import Frontier
 from tallystick_ledger.proofs.receipts import SignedReceipt
 from tallystick_ledger.proofs.signed_notes import Note
 from tallystick_ledger.records import Members, decode
-from tallystick_node.backups.files import (
-    CONTENTS_FILE,
-    PART_BYTES,
-    Backup,
-    BackupError,
-    Part,
-    hash_of,
-)
+from tallystick_node.backups.files import CONTENTS_FILE, Backup, BackupError, DamagedBackupError
+from tallystick_node.backups.log_files import Appender, LogFileError, Part, unreadable
 from tallystick_node.backups.merkle_leaves import leaf_hashes, new_member
-from tallystick_node.directory_sync import private, replace_file, sync_directory
-
-if TYPE_CHECKING:
-    from hashlib import _Hash
 
 _SEED_BYTES: Final = 32
-
-
-@dataclass(slots=True)
-class _Tail:
-    """The backup's last log file, open for appending and positioned at its end.
-
-    `hashed` and `size_bytes` cover its valid bytes. `is_known` means the manifest already lists it.
-    """
-
-    first_sequence: int
-    file: IO[bytes]
-    hashed: "_Hash"
-    size_bytes: int = 0
-    is_known: bool = False
-
-
-def lock(backup: Backup) -> int:
-    """Locks a backup for writing until the returned descriptor is closed.
-
-    Raises:
-        BackupError: Another process holds the lock.
-    """
-    descriptor = os.open(backup.directory, os.O_RDONLY)
-    try:
-        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-    except BlockingIOError as error:
-        os.close(descriptor)
-        raise BackupError("another process is writing to this backup") from error
-    return descriptor
 
 
 class Writer:
@@ -79,26 +38,26 @@ class Writer:
     Only one process at a time can write to a backup.
     """
 
-    def __init__(self, backup: Backup, *, threads: int = 1, part_bytes: int = PART_BYTES) -> None:
-        """Locks the backup directory and discards data left by an interrupted write.
+    def __init__(self, backup: Backup, *, threads: int = 1, part_bytes: int = 0) -> None:
+        """Locks the backup and discards data left by an interrupted write.
 
-        `threads` verify signatures. A log file is full at `part_bytes`.
+        `threads` verify signatures. A log file is full at `part_bytes` of log, by default
+        at the size that suits the storage.
 
         Raises:
-            BackupError: Another process holds the lock, or the last log file is corrupt.
+            BackupError: The last log file is corrupt.
+            StorageError: Another process holds the lock.
         """
         self._backup = backup
         self._threads = threads
-        self._part_bytes = part_bytes
-        self._lock = lock(backup)
-        self._new = backup.contents
+        self._part_bytes = part_bytes or backup.storage.part_bytes
         self._proofs: dict[int, Note] = {}
-        self._tail: _Tail | None = None
-        try:
+        self._tail: Appender | None = None
+        with ExitStack() as stack:
+            stack.enter_context(backup.lock())
+            self._new = backup.contents
             self.drop()
-        except BackupError:
-            os.close(self._lock)
-            raise
+            self._lock = stack.pop_all()
 
     @property
     def next_sequence(self) -> int:
@@ -182,9 +141,7 @@ class Writer:
             )
         tree, member = before.tree.extended(leaf_hashes(block, row)), new_member(block, row)
         tail = self._tail = self._tail or self._begin_part()
-        tail.file.write(block)
-        tail.hashed.update(block)
-        tail.size_bytes += len(block)
+        tail.write(block)
         self._new = replace(
             before,
             tree=tree,
@@ -219,7 +176,7 @@ class Writer:
         if self._tail is not None:
             parts = self._written(self._tail, parts)
         self._new = replace(self._new, parts=parts, checkpoint=note.encode())
-        replace_file(self._backup.directory / CONTENTS_FILE, self._new.encode())
+        self._backup.storage.write(CONTENTS_FILE, self._new.encode())
         self._backup.contents = self._new
         # Later checkpoints are signed by the new membership.
         self._new = replace(self._new, signers=len(self._new.members))
@@ -238,38 +195,41 @@ class Writer:
         if not contents.parts or contents.parts[-1].size_bytes >= self._part_bytes:
             return
         last = contents.parts[-1]
-        hashed = self._backup.verify(last)
-        file = (self._backup.directory / last.name).open("r+b")
-        file.truncate(last.size_bytes)
-        file.seek(last.size_bytes)
-        self._tail = _Tail(last.first_sequence, file, hashed, last.size_bytes, is_known=True)
+        if not last.gzip:  # a file of format 1, which a compressed one will follow
+            self._backup.verify(last)
+            return
+        try:
+            file = self._backup.storage.edit(last.name, is_new=False)
+        except FileNotFoundError as error:
+            raise self._backup.damaged(last, unreadable(last, error)) from error
+        try:
+            self._tail = Appender(file, last)
+        except LogFileError as error:
+            file.close()
+            raise self._backup.damaged(last, error) from error
 
     def close(self) -> None:
         """Closes the open log file and releases the lock, without committing."""
-        self._end_part()
-        os.close(self._lock)
+        with self._lock:
+            self._end_part()
 
-    def _written(self, tail: _Tail, parts: tuple[Part, ...]) -> tuple[Part, ...]:
-        """Syncs and verifies the open log file, and returns the updated file list."""
-        tail.file.flush()
-        os.fsync(tail.file.fileno())
-        os.posix_fadvise(tail.file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
-        part = Part(tail.first_sequence, tail.size_bytes, tail.hashed.hexdigest())
-        path = self._backup.directory / part.name
-        if hash_of(path, part.size_bytes).hexdigest() != part.sha256:
+    def _written(self, tail: Appender, parts: tuple[Part, ...]) -> tuple[Part, ...]:
+        """Stores and verifies the open log file, and returns the updated file list."""
+        part = tail.flush()
+        if parts[-1:] == (part,):
+            return parts
+        self._backup.storage.save(part.name, tail.file)
+        try:
+            self._backup.verify(part)
+        except DamagedBackupError as error:
             raise BackupError(
                 f"write verification failed: {part.name} differs from the data that was written"
-            )
-        sync_directory(path.parent)
-        before = parts[:-1] if tail.is_known else parts
-        tail.is_known = True
-        return (*before, part)
+            ) from error
+        return (*(each for each in parts if each.name != part.name), part)
 
-    def _begin_part(self) -> _Tail:
-        name = Part(self._new.next_sequence, 0, "").name
-        # Private, as it holds the whole ledger in plaintext. `Path.open` accepts no opener.
-        file = open(self._backup.directory / name, "wb", opener=private)  # noqa: SIM115
-        return _Tail(self._new.next_sequence, file, hashlib.sha256())
+    def _begin_part(self) -> Appender:
+        part = Part(self._new.next_sequence, 0, "", gzip=True)
+        return Appender(self._backup.storage.edit(part.name, is_new=True), part)
 
     def _end_part(self) -> None:
         if self._tail is not None:

@@ -1,0 +1,62 @@
+"""Opens the backup that a command's argument names, and reads the members file in it."""
+
+import re
+from pathlib import Path
+from typing import Final
+
+from tallystick.cli.support.output import CommandFailed
+from tallystick.errors import InvalidArgument
+from tallystick.errors.missing_extras import not_installed
+from tallystick_ledger.config.text_files import decode_text
+from tallystick_ledger.errors import LedgerError
+from tallystick_ledger.genesis import Genesis
+from tallystick_ledger.governance.members_file import History, MembersFile, file_name
+from tallystick_node.backups.files import Backup
+from tallystick_node.backups.storage import Directory, Storage, StorageError
+
+_URL: Final = re.compile(r"[A-Za-z][A-Za-z0-9+.-]*://|s3:/")
+_S3: Final = re.compile(r"s3://(?P<bucket>[\w.-]{3,255})(?P<prefix>(/[^/?#@]+)*)/?", re.ASCII)
+
+
+def storage_at(location: str | Path) -> Storage:
+    """Returns the storage for a directory or for `s3://BUCKET/PREFIX`.
+
+    Raises:
+        InvalidArgument: The location is any other URL.
+        ConfigurationError: The S3 library is not installed.
+        CommandFailed: The AWS settings are invalid.
+    """
+    if isinstance(location, Path) or not _URL.match(location):
+        return Directory(Path(location))
+    found = _S3.fullmatch(location)
+    if found is None or {".", ".."} & {*found["prefix"].split("/")}:
+        raise InvalidArgument(  # without the value, which may contain a password
+            "Invalid backup location. Expected a directory or s3://BUCKET/PREFIX.",
+            advice="Set the server and the credentials with AWS_ENDPOINT_URL, AWS_ACCESS_KEY_ID "
+            "and AWS_SECRET_ACCESS_KEY.",
+        )
+    try:
+        from tallystick_admin.s3_storage import Bucket  # noqa: PLC0415 - optional, and slow
+    except ModuleNotFoundError as error:
+        raise not_installed("A backup in S3", error, "s3") from error
+    try:
+        return Bucket(found["bucket"], f"{found['prefix']}/"[1:])
+    except StorageError as error:
+        raise CommandFailed(f"{location}: {error}.") from error
+
+
+def members_in(backup: Backup, genesis: Genesis) -> tuple[MembersFile, History]:
+    """Returns a backup's members file and its history. Both are empty if it has no such file.
+
+    Raises:
+        InvalidArgument: The file fails verification against `genesis`.
+    """
+    name = file_name(genesis.ledger_id)
+    content = backup.storage.read(name)
+    if content is None:
+        return MembersFile(genesis), History.from_genesis(genesis)
+    try:
+        file = MembersFile.parse(decode_text(content))
+        return file, file.verify(genesis)
+    except LedgerError as error:
+        raise InvalidArgument(f"Invalid members file {backup.storage}/{name}: {error}.") from error

@@ -1,0 +1,124 @@
+"""The interface to the place that holds a backup's files, and its implementation for a directory.
+
+A backup has the same files in a directory as in object storage (tallystick_admin/s3_storage.py).
+"""
+
+import fcntl
+import os
+import shutil
+from collections.abc import Iterator
+from contextlib import AbstractContextManager, contextmanager
+from pathlib import Path
+from typing import IO, Final, Protocol
+
+from tallystick_node.directory_sync import private, replace_file, sync_directory
+from tallystick_node.errors import NodeError
+
+# Limits the file size, because every run rereads the last file.
+PART_BYTES: Final = 256 * 1024 * 1024
+IN_USE: Final = "another process is writing to this backup"
+
+
+class StorageError(NodeError):
+    """A backup's storage is unreachable or in use. This does not mean that it is damaged."""
+
+
+class Storage(Protocol):
+    """The files of one backup, by relative name. `str` returns the location as the user types it.
+
+    Every method may raise `StorageError` or `OSError`.
+
+    Attributes:
+        part_bytes: The amount of log at which a log file is full.
+    """
+
+    part_bytes: int
+
+    def lock(self) -> AbstractContextManager[None]:
+        """Keeps concurrent writers from damaging the backup. Read the manifest again inside."""
+
+    def names(self) -> Iterator[str]:
+        """Yields the names of all files."""
+
+    def read(self, name: str) -> bytes | None:
+        """Returns the content of a small file, or None if it does not exist."""
+
+    def write(self, name: str, content: bytes) -> None:
+        """Replaces a small file atomically and durably."""
+
+    def open(self, name: str) -> IO[bytes]:
+        """Opens a log file for reading."""
+
+    def edit(self, name: str, *, is_new: bool) -> IO[bytes]:
+        """Opens a log file for reading and appending. Changes are durable only after `save`."""
+
+    def save(self, name: str, file: IO[bytes]) -> None:
+        """Durably stores a file from `edit`, which stays open and positioned at its end."""
+
+    def replace(self, name: str, file: IO[bytes]) -> None:
+        """Replaces a log file with the content of `file`, atomically and durably."""
+
+
+class Directory:
+    """Backup storage in a local directory."""
+
+    part_bytes = PART_BYTES
+
+    def __init__(self, path: Path) -> None:
+        self.path = path
+
+    def __str__(self) -> str:
+        return str(self.path)
+
+    @contextmanager
+    def lock(self) -> Iterator[None]:
+        self.path.mkdir(parents=True, exist_ok=True)
+        descriptor = os.open(self.path, os.O_RDONLY)
+        try:
+            try:
+                fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            except BlockingIOError as error:
+                raise StorageError(IN_USE) from error
+            yield
+        finally:
+            os.close(descriptor)
+
+    def names(self) -> Iterator[str]:
+        files = (each for each in self.path.rglob("*") if not each.is_dir())
+        names = (str(each.relative_to(self.path)) for each in files)
+        return (each for each in names if not each.startswith("lost+found/"))
+
+    def read(self, name: str) -> bytes | None:
+        try:
+            return (self.path / name).read_bytes()
+        except FileNotFoundError:
+            return None
+
+    def write(self, name: str, content: bytes) -> None:
+        replace_file(self.path / name, content)
+
+    def open(self, name: str) -> IO[bytes]:
+        return (self.path / name).open("rb")
+
+    def edit(self, name: str, *, is_new: bool) -> IO[bytes]:
+        path = self.path / name
+        path.parent.mkdir(mode=0o700, exist_ok=True)
+        # Private, as the log is not encrypted. `Path.open` accepts no opener.
+        return open(path, "w+b" if is_new else "r+b", opener=private)
+
+    def save(self, name: str, file: IO[bytes]) -> None:
+        file.flush()
+        os.fsync(file.fileno())
+        # The caller verifies the file next, which must read the disk instead of the page cache.
+        os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+        sync_directory((self.path / name).parent)
+        sync_directory(self.path)
+
+    def replace(self, name: str, file: IO[bytes]) -> None:
+        unfinished = f"{name}.new"
+        file.seek(0)
+        with self.edit(unfinished, is_new=True) as copy:
+            shutil.copyfileobj(file, copy)
+            self.save(unfinished, copy)
+        (self.path / unfinished).rename(self.path / name)
+        sync_directory((self.path / name).parent)

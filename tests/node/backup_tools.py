@@ -1,0 +1,39 @@
+"""A signed log for tests that write backups without a node."""
+
+import pytest
+from tests.ledger import test_members_file as members
+
+from tallystick_node.admin.audit import FileBlocks
+from tallystick_node.backups.files import Backup
+from tallystick_node.backups.writer import Writer
+
+
+class SignedLog:
+    """Blocks of one record each, and the signed checkpoint after each block."""
+
+    def __init__(self, count: int) -> None:
+        ledger, build = members.Ledger(), members.block.build
+        self.genesis, self.blocks, self.checkpoints = ledger.genesis, list[bytes](), []
+
+        def built(*given: object) -> bytes:
+            self.blocks.append(build(*given))
+            return self.blocks[-1]
+
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(members.block, "build", built)
+            for number in range(count):
+                record = members.authority(1, bytes([number + 1]) * 32)
+                self.checkpoints.append(ledger.send(members.OPERATORS[0], record).checkpoint)
+
+    def extend(self, writer: Writer, count: int) -> None:
+        """Extends a backup to `count` blocks, and commits them."""
+        for block in self.blocks[writer.tree_size : count]:
+            writer.add(block, b"")
+        writer.keep(self.checkpoints[count - 1])
+
+    def blocks_in(self, backup: Backup) -> int:
+        """Verifies a backup against this log, and returns its number of blocks."""
+        backup.read_back()
+        with backup.log() as joined:
+            assert [*FileBlocks(joined)] == self.blocks[: backup.contents.tree.size]
+        return backup.contents.tree.size
