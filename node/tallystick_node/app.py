@@ -8,6 +8,7 @@ process at any point is equally safe; the next start just takes longer.
 
 import asyncio
 import importlib.metadata
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import asdict
 from functools import partial
@@ -199,14 +200,16 @@ class Node:
 
     # -- lifecycle -------------------------------------------------------------------------------
 
-    async def start(self) -> None:
-        """Replays the log, starts the Raft replica and begins serving clients."""
+    async def start(self, on_open: Callable[[Store], Awaitable[None]] | None = None) -> None:
+        """Opens the store, calls `on_open`, replays the log, and starts Raft and the services."""
         loop = asyncio.get_running_loop()
         identity, machine, now_s = self.identity, self._machine, self._machine.monotonic_s
         self.store = Store.open(
             self.config.directory / DATABASE_DIRECTORY, identity, database=self._rows
         )
         check_replaced(self.config.directory)  # only now: it needs the store's lock
+        if on_open is not None:
+            await on_open(self.store)
         log_end_first = range(self.store.last_index, 0, -1)
         rules = newest_rules(self.store.payload(index) or b"" for index in log_end_first)
         refuse_draft(self.config.directory, rules or self.genesis.rules_version)

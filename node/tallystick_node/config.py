@@ -40,6 +40,8 @@ from tallystick_node.limits import (
     MAX_BULK_QUEUE_BYTES,
     MAX_SIZE_PER_MESSAGE,
     NEWCOMER_BYTES_PER_S,
+    SCRUB_BYTES_PER_S,
+    SCRUB_PAUSE_S,
 )
 
 CONFIG_FILE: Final = "node.toml"
@@ -155,6 +157,8 @@ class WorkSettings(_Section):
         checkpoint_every_bytes: Minimum amount of log to apply between two state snapshots.
         daily_log_bytes: Each principal's daily quota of log bytes. Must be the same on all nodes.
         newcomer_bytes_per_s: The rate at which this node, as leader, sends old log to learners.
+        scrub_bytes_per_s: The rate at which segments are verified in the background. 0 disables it.
+        scrub_pause_s: The pause after all segments have been verified.
     """
 
     verify_threads: int = Field(default=0, ge=0, le=256)
@@ -162,6 +166,8 @@ class WorkSettings(_Section):
     checkpoint_every_bytes: int = Field(default=CHECKPOINT_EVERY_BYTES, ge=1)
     daily_log_bytes: int = Field(default=DAILY_LOG_BYTES, ge=MAX_BLOCK_BODY_BYTES)
     newcomer_bytes_per_s: int = Field(default=NEWCOMER_BYTES_PER_S, ge=1024)
+    scrub_bytes_per_s: int = Field(default=SCRUB_BYTES_PER_S, ge=0, le=2**40)
+    scrub_pause_s: float = Field(default=SCRUB_PAUSE_S, ge=0.1, allow_inf_nan=False)
 
     def threads(self, core_count: int) -> int:
         return self.verify_threads or max(1, core_count // self.nodes_per_machine)

@@ -14,6 +14,7 @@ NodeError
 │   ├── JoiningError           the join file is corrupt, expired or for another node
 │   ├── RecoveryRefusedError   the recovery of a node that lost its directory was rejected
 │   └── DamagedLogError        acknowledged data is missing or corrupt (.index)
+│       └── DamagedSegmentError  a running node fetches it from a peer (admin/scrubber.py)
 ├── UnauthenticatedError       the caller is not authenticated (clients/access.py)
 ├── DeniedError                the caller is not authorized (clients/access.py)
 ├── AuditLogError              the audit log cannot be written (reading/audit_log.py)
@@ -108,6 +109,14 @@ class DamagedLogError(StartRefusedError):
     def __init__(self, message: str, index: int = 0) -> None:
         super().__init__(message)
         self.index = index
+
+
+class DamagedSegmentError(DamagedLogError):
+    """The segment file that starts at log index `first` is missing or corrupt."""
+
+    def __init__(self, message: str, index: int, first: int) -> None:
+        super().__init__(message, index)
+        self.first = first
 
 
 class UnauthenticatedError(NodeError):

@@ -184,6 +184,15 @@ SEALED_AT_ONCE_BYTES: Final = 1 * _MIB
 SEALED_ROWS_BYTES: Final = 128 * _MIB
 # The unit of decompression, also part of the format. Larger chunks compress no better.
 SEGMENT_CHUNK_BYTES: Final = 256 * _KIB
+# The scrubber's default rate, which covers 180 GB of log a day, and its pause after each pass.
+SCRUB_BYTES_PER_S: Final = 2 * _MIB
+SCRUB_PAUSE_S: Final = 3600.0
+# Backoff for a segment that no peer supplied. Each attempt repeats the alarm, so it stays active.
+REPAIR_FIRST_RETRY_S: Final = 1.0
+REPAIR_LONGEST_RETRY_S: Final = 30.0
+# How long a block that cites a damaged segment waits for the repair. Nothing else is applied
+# meanwhile, so the node then exits, and a leader is replaced.
+REPAIR_WAIT_S: Final = 10.0
 # The maximum size of one group commit, which bounds the memory of a batch.
 MAX_GROUP_BYTES: Final = 16 * _MIB
 # The delay before the sync mark is synced, and so how far it can lag after a power failure.

@@ -10,6 +10,7 @@ import uvloop
 
 from tallystick_node.admin.join import complete
 from tallystick_node.admin.key_rotation import Known, adopt, new_table, settle
+from tallystick_node.admin.scrubber import Scrubber
 from tallystick_node.app import Node
 from tallystick_node.config import NodeConfig
 from tallystick_node.errors import RemovedError
@@ -35,7 +36,9 @@ async def serve(directory: Path) -> bool:
     stop = asyncio.Event()
     for name in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(name, stop.set)
-    await node.start()
+    scrubber = Scrubber(config, node.identity, node.metrics)
+    await node.start(scrubber.open)
+    scrubber.start(node.replica.alarm)
     has_left, table = False, b""
     while not (stop.is_set() or has_left or table):
         with suppress(TimeoutError):
@@ -43,6 +46,7 @@ async def serve(directory: Path) -> bool:
                 await stop.wait()
         has_left = node.replica.fitness.may_leave()
         table = new_table(directory, _known(node))
+    await scrubber.stop()
     await node.stop()
     if has_left:
         raise RemovedError(config.raft_id)

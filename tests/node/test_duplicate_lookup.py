@@ -18,6 +18,7 @@ from tallystick_ledger.codes import Code
 from tallystick_ledger.encoding.envelope import seal
 from tallystick_ledger.ids import TimestampNs, new_envelope_id
 from tallystick_ledger.records import Tick
+from tallystick_node.errors import DamagedSegmentError
 from tallystick_node.storage import Store
 from tallystick_node.writing.duplicate_lookup import DuplicateLookup
 
@@ -86,6 +87,21 @@ async def test_too_late_is_said_once_log_time_has_passed_and_not_before(past: Pa
     assert await past.originals.by_header([late]) == [Code.TOO_LATE]
     lacks_old_log(past.store)
     assert await past.originals.by_header([late]) == [Code.UNAVAILABLE]
+
+
+async def test_an_envelope_in_a_damaged_segment_is_not_denied(
+    past: Past, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def damaged(index: int) -> bytes:
+        raise DamagedSegmentError("corrupt", index, 1)
+
+    until_ns = past.log_time_ns + SECOND_NS
+    past.order(past.envelope(2, until_ns + 60 * SECOND_NS), until_ns)
+    monkeypatch.setattr(past.store, "find_id", lambda *_: 1)
+    monkeypatch.setattr(past.store, "index_of_sequence", lambda _: 1)
+    monkeypatch.setattr(past.store, "payload", damaged)
+    assert await past.originals.by_header([past.envelope(1, until_ns)]) == [Code.UNAVAILABLE]
+    assert past.originals._read([1]) == {}
 
 
 async def test_a_copy_that_was_in_flight_is_not_denied(past: Past) -> None:

@@ -63,6 +63,8 @@ NODE_VARIABLES: Final = frozenset(
         "WORK__DAILY_LOG_BYTES",
         "WORK__NEWCOMER_BYTES_PER_S",
         "WORK__NODES_PER_MACHINE",
+        "WORK__SCRUB_BYTES_PER_S",
+        "WORK__SCRUB_PAUSE_S",
         "WORK__VERIFY_THREADS",
     }
 )

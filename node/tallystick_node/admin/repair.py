@@ -23,6 +23,7 @@ from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.governance.members_file import MembersFile, file_name
 from tallystick_node.config import NodeConfig
 from tallystick_node.errors import DamagedLogError
+from tallystick_node.limits import MAX_FRAME_BYTES, SEGMENT_BYTES
 from tallystick_node.peers.grpc_streams import channel_to
 from tallystick_node.peers.identity import DATABASE_DIRECTORY, NodeIdentity
 from tallystick_node.peers.wire import ENTRY, SERVICE, Hello
@@ -65,19 +66,19 @@ async def repair(
         DamagedLogError: The corruption is not in a payload, or no peer has the payload.
         StartRefusedError: The store cannot be opened, for example because the node is running.
     """
-    others = await asyncio.to_thread(_peer_addresses, config, identity)
+    others = await asyncio.to_thread(peer_addresses, config, identity)
     store = await asyncio.to_thread(
         Store.open, config.directory / DATABASE_DIRECTORY, identity, for_repair=True
     )
     try:
-        async with _Peers(others, identity) as peers:
+        async with Peers(others, identity) as peers:
             put_back = await repair_entries(store, list(others), peers.ask, on_checked)
         return Repaired(config.raft_id, store.last_index, put_back)
     finally:
         await asyncio.to_thread(store.close)
 
 
-def _peer_addresses(config: NodeConfig, identity: NodeIdentity) -> dict[int, list[str]]:
+def peer_addresses(config: NodeConfig, identity: NodeIdentity) -> dict[int, list[str]]:
     """Returns the addresses to try for each peer in the newest membership in the directory."""
     genesis = identity.genesis
     given = newest = config.membership(genesis, identity.nodes)
@@ -107,6 +108,10 @@ async def repair_entries(
     Raises:
         DamagedLogError: No peer has the payload of a corrupt entry.
     """
+
+    async def write(payloads: Mapping[int, bytes]) -> bool:
+        return await asyncio.to_thread(store.put_back, payloads)
+
     put_back: dict[int, int] = {}
     checked, last = 0, store.last_index
     while checked < last:
@@ -115,34 +120,55 @@ async def repair_entries(
             checked = whole[-1].index
         except DamagedLogError as error:
             lost = await asyncio.to_thread(store.lost_with, error.index)
-            put_back |= dict.fromkeys(lost, await _put_back(store, lost, peers, ask))
+            put_back |= dict.fromkeys(lost, await put_back_from(peers, lost, ask, write))
             # Entries are read in order, so all earlier ones have been checked.
             checked = error.index
         on_checked(checked, last)
     return put_back
 
 
-async def _put_back(store: Store, lost: Sequence[int], peers: Sequence[int], ask: Ask) -> int:
+async def put_back_from(
+    peers: Sequence[int],
+    lost: Sequence[int],
+    ask: Ask,
+    put_back: Callable[[Mapping[int, bytes]], Awaitable[bool]],
+) -> int:
     """Fetches the `lost` entries from the first peer with matching copies, restores them and
     returns that peer's id.
+
+    `put_back` must verify the payloads, and return whether it accepted them.
+
+    Raises:
+        DamagedLogError: No peer has matching copies.
     """
     reasons = []
     for peer in peers:
         try:
-            payloads = {index: await ask(peer, index) for index in lost}
+            payloads = await _fetch(peer, lost, ask)
         except NoAnswerError as error:
             reasons.append(f"node {peer}: {error}")
             continue
-        if await asyncio.to_thread(store.put_back, payloads):
+        if await put_back(payloads):
             return peer
         reasons.append(f"node {peer} has a different entry at that index")
     raise DamagedLogError(
-        f"log entry {lost[0]} is corrupt, and no peer supplied a valid copy: {'; '.join(reasons)}",
+        f"log entry {lost[0]} is corrupt, and no peer supplied a valid copy: "
+        f"{'; '.join(reasons) or 'the ledger has no other node'}",
         lost[0],
     )
 
 
-class _Peers:
+async def _fetch(peer: int, indexes: Sequence[int], ask: Ask) -> dict[int, bytes]:
+    payloads, size_bytes = dict[int, bytes](), 0
+    for index in indexes:
+        payloads[index] = await ask(peer, index)
+        size_bytes += len(payloads[index])
+        if size_bytes > SEGMENT_BYTES + MAX_FRAME_BYTES:
+            raise NoAnswerError("it sent more than a segment can contain")
+    return payloads
+
+
+class Peers:
     """Lazily opened gRPC channels for fetching log entries from peers."""
 
     def __init__(self, others: dict[int, list[str]], identity: NodeIdentity) -> None:

@@ -39,6 +39,7 @@ from tallystick_node.applying.segment_writer import Sealer
 from tallystick_node.applying.snapshot_writer import SnapshotWriter
 from tallystick_node.consensus.replica import CommittedEntry
 from tallystick_node.environment import Environment
+from tallystick_node.errors import DamagedSegmentError
 from tallystick_node.limits import GATHER_S, GATHERED_BLOCKS, GATHERED_BYTES, SMALL_WORK_BYTES
 from tallystick_node.metrics import WritePathMetrics
 from tallystick_node.storage import Store
@@ -63,7 +64,11 @@ def apply_entry(
     """
     if not payload:
         return None
-    applied = kernel.apply(payload, threads, citations_of(store, payload))
+    try:
+        citations = citations_of(store, payload)
+    except DamagedSegmentError:  # blocks with citations are never applied on the event loop
+        citations = store.segments.after_repairs(lambda: citations_of(store, payload))
+    applied = kernel.apply(payload, threads, citations)
     store.update_operators(kernel.operators())
     rows = encode_applied(applied)
     store.write_applied(

@@ -6,8 +6,8 @@ last snapshot are written (or rewritten by replay) before the next block is appl
 rows were synced with the snapshot. The lookup is therefore deterministic across normal operation,
 replay and all replicas.
 
-A cited record that cannot be read terminates the process, because continuing without it would make
-the state diverge.
+A cited record that cannot be read or repaired terminates the process, because continuing without it
+would make the state diverge.
 """
 
 import struct

@@ -35,13 +35,20 @@ from tallystick_ledger.signing.read_token import METADATA_KEY, ReadToken, signed
 from tallystick_ledger.state_rows import Table
 from tallystick_node.clients.access import RULES, Reader, Token, reader_of
 from tallystick_node.clients.audited_calls import AuditedCalls
-from tallystick_node.errors import AuditLogError, DeniedError, UnauthenticatedError
+from tallystick_node.errors import (
+    AuditLogError,
+    DamagedSegmentError,
+    DeniedError,
+    UnauthenticatedError,
+)
 from tallystick_node.limits import MAX_READ_REQUEST_BYTES
 from tallystick_node.writing.verify import signature_holds
 
 _HINT: Final = (
     f"sign this call with a registered key: metadata {METADATA_KEY}, format.md section 12"
 )
+# Replaces the error's own message, which contains a path on the node.
+_DAMAGED: Final = "this part of the log is damaged on this node: ask another node"
 
 _STATUS: Final[dict[type[Exception], grpc.StatusCode]] = {
     UnauthenticatedError: grpc.StatusCode.UNAUTHENTICATED,
@@ -171,6 +178,8 @@ class Authenticator:
                     answer = await work(request, caller, context)
                     leaves(answer)
                     return answer
+            except DamagedSegmentError:
+                await abort(context, grpc.StatusCode.UNAVAILABLE, _DAMAGED)
             except tuple(_STATUS) as error:
                 await abort(context, _STATUS[type(error)], str(error))
 
@@ -193,6 +202,8 @@ class Authenticator:
                     async for part in work(request, caller, context):
                         leaves(part)
                         yield part
+            except DamagedSegmentError:
+                await abort(context, grpc.StatusCode.UNAVAILABLE, _DAMAGED)
             except tuple(_STATUS) as error:
                 await abort(context, _STATUS[type(error)], str(error))
 

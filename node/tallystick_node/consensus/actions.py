@@ -143,6 +143,7 @@ class AlarmKind(StrEnum):
     SLOW_DISK = "slow_disk"
     OLDER_COPY = "older_copy"
     ALONE = "alone"
+    DAMAGED_SEGMENT = "damaged_segment"
 
 
 @dataclass(frozen=True, slots=True)

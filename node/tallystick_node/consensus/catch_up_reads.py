@@ -9,6 +9,8 @@ from collections.abc import Callable
 
 from tallystick_node.consensus.actions import Fetch
 from tallystick_node.environment import Worker
+from tallystick_node.errors import DamagedSegmentError
+from tallystick_node.limits import REPAIR_FIRST_RETRY_S
 from tallystick_node.storage import LogEntry, Store
 from tallystick_node.throttle import Throttle
 
@@ -38,8 +40,16 @@ class CatchUpReader:
         self._reader.put(self._read, wanted, is_for_newcomer)
 
     def _read(self, wanted: Fetch, is_for_newcomer: bool) -> None:
-        entries = self._store.entries(wanted.low, wanted.high, wanted.max_bytes)
-        self._reader.tell(self._send, wanted.low, entries, is_for_newcomer)
+        try:
+            entries = self._store.entries(wanted.low, wanted.high, wanted.max_bytes)
+        except DamagedSegmentError:
+            self._reader.tell(self._postpone, wanted.low)
+        else:
+            self._reader.tell(self._send, wanted.low, entries, is_for_newcomer)
+
+    def _postpone(self, low: int) -> None:
+        """Gives the scrubber time to repair a segment. Raft asks again after an empty result."""
+        asyncio.get_running_loop().call_later(REPAIR_FIRST_RETRY_S, self._give, low, [])
 
     def _send(self, low: int, entries: list[LogEntry], is_for_newcomer: bool) -> None:
         if is_for_newcomer:

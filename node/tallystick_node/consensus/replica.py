@@ -163,6 +163,7 @@ class Replica:
         self._alarms = Alarms(
             config.directory, metrics.replica, clock_ns=machine.clock_ns, off_loop=self._reader.put
         )
+        self.alarm = self._alarms.alarm
         self.fitness = self._make_fitness()
         self.fitness.change_members(membership)
         self.links = connections(

@@ -33,7 +33,7 @@ from tallystick_ledger.records import Kind
 from tallystick_ledger.state_rows import KeyRow, Table
 from tallystick_node.applying.applied_rows import AppliedBlock
 from tallystick_node.applying.history_index import History
-from tallystick_node.errors import DamagedLogError, NodeError
+from tallystick_node.errors import DamagedLogError, DamagedSegmentError, NodeError
 from tallystick_node.fatal_errors import fatal
 from tallystick_node.limits import (
     HISTORY_READERS,
@@ -190,6 +190,8 @@ class HistoryReads:
     def _page(self, listing: Listing, low: int, high: int, limit: int) -> Page:
         try:
             return self._make_page(listing, *self._within_time(listing, low, high), limit)
+        except DamagedSegmentError:
+            raise  # the scrubber repairs it, and the caller can ask another node
         except DamagedLogError as error:
             fatal("history", error)  # a node that lost acknowledged data must stop
 

@@ -24,7 +24,7 @@ from tallystick_ledger.limits import (
     RECORD_BYTES,
 )
 from tallystick_node.applying.applied_rows import AppliedBlock
-from tallystick_node.errors import DamagedLogError, NodeError
+from tallystick_node.errors import DamagedLogError, DamagedSegmentError, NodeError
 from tallystick_node.fatal_errors import fatal
 from tallystick_node.limits import MAX_QUICK_ROWS, READS_OF_ONE_STATE, STATE_READERS
 from tallystick_node.reading.shared_threads import SharedThreads
@@ -229,6 +229,8 @@ class Reads:
             return None
         try:
             block = self._store.payload(index)
+        except DamagedSegmentError:
+            raise  # the scrubber repairs it, and the caller can ask another node
         except DamagedLogError as error:
             fatal("reads", error)  # a node that lost acknowledged data must stop
         if block is None:

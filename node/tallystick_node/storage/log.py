@@ -23,6 +23,7 @@ OS may have dropped the dirty pages and a retry would prove nothing. Any thread 
 
 import threading
 from collections.abc import Iterator, Mapping, Sequence
+from functools import partial
 from typing import Final
 
 from rocksdict import WriteBatch
@@ -268,10 +269,14 @@ class LogRows:
     def payloads(self, low: int, high: int) -> Iterator[tuple[int, bytes]]:
         """Yields (index, payload) for the entries in [low, high), read in bounded chunks.
 
+        In a node, this waits for the repair of damaged segments (`SealedLog.after_repairs`).
+
         Raises:
             DamagedLogError: An entry is missing or does not match its digest.
         """
-        while low < high and (found := self.entries(low, high)):
+        while low < high and (
+            found := self._sealed.after_repairs(partial(self.entries, low, high))
+        ):
             for entry in found:
                 yield entry.index, entry.payload
             low = found[-1].index + 1

@@ -12,17 +12,20 @@ Startup reads only the `sealed` row, however many segments exist. In the default
 | `segment` ‖ first index (8, big-endian) | the segment's hash (32) |
 """
 
+import os
 import struct
 from bisect import bisect_right
-from collections.abc import Mapping
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from functools import lru_cache
 from pathlib import Path
-from typing import Final, NamedTuple, Self
+from typing import Final, NamedTuple, Self, TypeVar
 
 from rocksdict import WriteBatch
 
-from tallystick_node.errors import DamagedLogError
+from tallystick_node.errors import DamagedLogError, DamagedSegmentError
+from tallystick_node.storage.damage_reports import DamageReports
 from tallystick_node.storage.database import Database
 from tallystick_node.storage.row_encoding import (
     LogEntry,
@@ -48,6 +51,7 @@ _MAGIC: Final = b"TSL1"
 _RUN: Final = struct.Struct("<QQ")
 # Segment tables to cache, about 10 KiB each.
 _TABLES_KEPT: Final = 16
+_T = TypeVar("_T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,9 +102,9 @@ class _Named(NamedTuple):
 
 class SealedLog:
     """Locates, reads and repairs the segment files of one store. `row` records how much of the log
-    they cover.
+    they cover, and `damage` collects the segments that a read found damaged.
 
-    Only one thread may call `put` and `mend`. Any thread may read.
+    Only one thread may call `put`, and only one `repair`. Any thread may read.
     """
 
     def __init__(self, database: Database, directory: Path, ledger_id: bytes) -> None:
@@ -110,6 +114,7 @@ class SealedLog:
         self._database = database
         self._ledger_id = ledger_id
         self.directory = directory / SEGMENTS_DIRECTORY
+        self.damage = DamageReports()
         self._open = lru_cache(_TABLES_KEPT)(Segment.open)
         row: bytes | None = database.rows.get(SEALED_KEY)
         try:
@@ -141,26 +146,47 @@ class SealedLog:
         `low` must be a sealed index. The limits work as in `Segment.entries`.
 
         Raises:
-            DamagedLogError: The file is missing or corrupt. The error has the first affected index.
+            DamagedSegmentError: The file is missing or corrupt. It has the first affected index.
         """
-        try:
-            return self._open(self._path(self._named(low))).entries(low, high, max_bytes)
-        except DamagedLogError as error:
-            raise DamagedLogError(str(error), max(low, error.index)) from error
+        named = self._named(low)
+        with self._reporting(named, low):
+            return self._open(self._path(named)).entries(low, high, max_bytes)
+
+    def after_repairs(self, read: Callable[[], _T]) -> _T:
+        """Calls `read`, and calls it again whenever a damaged segment that it needs is repaired.
+
+        This blocks, so it must not run on the event loop of a running node.
+        """
+        while True:
+            try:
+                return read()
+            except DamagedSegmentError as error:
+                if not self.damage.wait(error.first):
+                    raise
+
+    def scrub(self, first: int) -> Iterator[int]:
+        """Verifies a segment one chunk at a time, and yields the size of each.
+
+        Raises:
+            DamagedSegmentError: The file is missing or corrupt.
+        """
+        named = self._named(first)
+        with self._reporting(named, first):
+            yield from self._reopen(named).scrub()
+
+    def first_indexes(self) -> list[int]:
+        """Returns the first log index of each segment, in order."""
+        return [named.first for named in self._all_named(1)]
 
     def paths(self, low: int = 1) -> list[Path]:
         """Returns the paths of the segment that contains `low` and all later ones, in order."""
-        found, index = list[Path](), self.row.last
-        while index >= max(low, self.row.whole_from):
-            named = self._named(index)
-            found.append(self._path(named))
-            index = named.first - 1
-        return found[::-1]
+        return [self._path(named) for named in self._all_named(low)]
 
     def lost_with(self, index: int) -> list[int]:
         """Returns the unreadable indexes in the segment that contains `index`."""
         named = self._named(index)
         known = self._salvage(named)
+        self._open.cache_clear()  # the file may have been replaced
         return [each for each in self._indexes(named) if each not in known]
 
     def repair(self, index: int, payloads: Mapping[int, bytes]) -> bool:
@@ -174,6 +200,8 @@ class SealedLog:
         """
         named, runs = self._named(index), self.row.runs
         payload_of = {**self._salvage(named), **payloads}
+        if any(each not in payload_of for each in self._indexes(named)):
+            return False  # the damage has spread since `lost_with`
         before = self._named(named.first - 1).name if named.first > 1 else NO_SEGMENT
         entries = (
             LogEntry(each, runs[bisect_right(runs, each, key=_first_of) - 1][1], payload_of[each])
@@ -185,10 +213,33 @@ class SealedLog:
             repaired.path.unlink()
         return repaired.name == named.name
 
+    @contextmanager
+    def _reporting(self, named: _Named, low: int) -> Iterator[None]:
+        """Reports the segment as damaged if a read from index `low` fails."""
+        try:
+            yield
+        except DamagedLogError as error:
+            self.damage.report(named.first)
+            raise DamagedSegmentError(str(error), max(low, error.index), named.first) from error
+
+    def _reopen(self, named: _Named) -> Segment:
+        """Opens a segment after evicting it from the page cache, which would hide a bad disk."""
+        path = self._path(named)
+        with suppress(OSError), path.open("rb") as file:
+            os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+        return Segment.open(path)
+
+    def _all_named(self, low: int) -> list[_Named]:
+        found, index = list[_Named](), self.row.last
+        while index >= max(low, self.row.whole_from):
+            found.append(self._named(index))
+            index = found[-1].first - 1
+        return found[::-1]
+
     def _salvage(self, named: _Named) -> dict[int, bytes]:
         """Returns the payloads that can still be read from a segment, by index."""
         try:
-            return Segment.open(self._path(named)).salvage()
+            return self._reopen(named).salvage()
         except DamagedLogError:
             return {}
 
@@ -196,10 +247,11 @@ class SealedLog:
         return self.directory / file_name(*named)
 
     def _indexes(self, named: _Named) -> range:
+        last = self.row.last  # read first, because the sealer may add a segment meanwhile
         cursor = self._database.rows.iter()
         cursor.seek(SEGMENT_PREFIX + index_key(named.first + 1))
         following = cursor.valid() and cursor.key().startswith(SEGMENT_PREFIX)
-        end = index_of_key(cursor.key()[len(SEGMENT_PREFIX) :]) if following else self.row.last + 1
+        end = index_of_key(cursor.key()[len(SEGMENT_PREFIX) :]) if following else last + 1
         return range(named.first, end)
 
     def _named(self, index: int) -> _Named:

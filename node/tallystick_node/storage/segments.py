@@ -56,6 +56,7 @@ _FOOT: Final = struct.Struct("<II4s")
 _SIZE: Final = struct.Struct("<I")
 _SUFFIX: Final = ".segment"
 _UNFINISHED: Final = "unfinished"
+_REPAIRING: Final = "repairing"
 # Higher levels take several times as long and save only a few percent.
 _ZLIB_LEVEL: Final = 1
 _MAX_CHUNK_BYTES: Final = SEGMENT_CHUNK_BYTES + BLOCK_HEADER_BYTES + MAX_BLOCK_BODY_BYTES
@@ -205,8 +206,11 @@ class Segment:
 
     def verify(self) -> None:
         """Reads every chunk and raises DamagedLogError if one is corrupt."""
-        for at in range(len(self._starts)):
-            self._read(at)
+        sum(self.scrub())
+
+    def scrub(self) -> Iterator[int]:
+        """Verifies one chunk at a time and yields its size. Raises like `verify`."""
+        return (len(self._read(at)) for at in range(len(self._starts)))
 
     def _indexes_of(self, at: int) -> range:
         end = self._starts[at + 1] if at + 1 < len(self._starts) else self.last + 1
@@ -245,10 +249,17 @@ class Segment:
 class SegmentWriter:
     """Writes one segment file, which gets its final name only when finished.
 
-    Only one writer per directory may be active at a time.
+    Only one writer per directory and temporary name may be active at a time.
     """
 
-    def __init__(self, directory: Path, ledger_id: bytes, previous: bytes, first: int) -> None:
+    def __init__(
+        self,
+        directory: Path,
+        ledger_id: bytes,
+        previous: bytes,
+        first: int,
+        temporary: str = _UNFINISHED,
+    ) -> None:
         """Starts a segment at log index `first`. `previous` is the hash of the preceding segment.
 
         Creates `directory` if necessary. `previous` is `NO_SEGMENT` for the first segment.
@@ -263,7 +274,8 @@ class SegmentWriter:
         self._ledger_id = ledger_id
         self._previous = previous
         self._first = self.next_index = first
-        self._file = open(directory / _UNFINISHED, "wb", opener=private)  # noqa: SIM115
+        self._temporary = directory / temporary
+        self._file = open(self._temporary, "wb", opener=private)  # noqa: SIM115
         self._lengths: list[int] = []
         self._payloads: list[bytes] = []
         self._waiting_bytes = self._unsynced_bytes = 0
@@ -317,7 +329,7 @@ class SegmentWriter:
             file.flush()
             os.fsync(file.fileno())
         path = self._directory / file_name(table.first, table.name)
-        (self._directory / _UNFINISHED).rename(path)
+        self._temporary.rename(path)
         sync_directory(self._directory)
         return Segment(path, table, tuple(self._sizes))
 
@@ -346,7 +358,8 @@ def write_segment(
 ) -> Segment:
     """Writes consecutive entries as one segment and returns it.
 
-    `previous` is the previous segment's name, or `NO_SEGMENT`.
+    `previous` is the previous segment's name, or `NO_SEGMENT`. The sealer may be writing the next
+    segment at the same time.
 
     Raises:
         ValueError: `entries` is empty or not consecutive.
@@ -354,7 +367,7 @@ def write_segment(
     """
     writer: SegmentWriter | None = None
     for entry in entries:
-        writer = writer or SegmentWriter(directory, ledger_id, previous, entry.index)
+        writer = writer or SegmentWriter(directory, ledger_id, previous, entry.index, _REPAIRING)
         writer.add(entry)
     if writer is None:
         raise ValueError("a segment must have at least one entry")

@@ -34,7 +34,7 @@ from tallystick_ledger.limits import (
 )
 from tallystick_ledger.state_rows import KeyRow, Table
 from tallystick_node.applying.applied_rows import AppliedBlock
-from tallystick_node.errors import DamagedLogError
+from tallystick_node.errors import DamagedLogError, DamagedSegmentError
 from tallystick_node.fatal_errors import fatal
 from tallystick_node.limits import (
     MAX_ID_LOOKUP_S,
@@ -103,7 +103,10 @@ class DuplicateLookup:
         budget = MAX_ORIGINAL_BYTES
         at = 0
         while at < len(wanted) and budget > 0:
-            block = self._block_of(wanted[at])
+            try:
+                block = self._block_of(wanted[at])
+            except DamagedSegmentError:
+                break  # the remaining envelopes get OVERLOADED, and are retried
             end = at + 1
             if block is not None:
                 budget -= max(len(block.content), MIN_BLOCK_COST_BYTES)
@@ -143,7 +146,10 @@ class DuplicateLookup:
         if self.kernel.live_id(principal, envelope_id) is not None:
             return Code.OVERLOADED  # ordered since admission, so a retry gets DUPLICATE
         sequence = self.store.find_id(principal, envelope_id)
-        found = None if sequence is None else self._original_at(sequence, envelope)
+        try:
+            found = None if sequence is None else self._original_at(sequence, envelope)
+        except DamagedSegmentError:
+            return Code.UNAVAILABLE
         return found or (Code.TOO_LATE if self.store.is_whole else Code.UNAVAILABLE)
 
     def _original_at(self, sequence: int, envelope: bytes) -> Original | None:
@@ -167,6 +173,8 @@ class DuplicateLookup:
             return None
         try:
             content = self.store.payload(index)
+        except DamagedSegmentError:
+            raise  # the scrubber repairs it, and the caller can ask another node
         except DamagedLogError as error:
             fatal("originals", error)  # a node that lost acknowledged data must stop
         if not content:
