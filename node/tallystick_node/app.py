@@ -210,9 +210,7 @@ class Node:
         check_replaced(self.config.directory)  # only now: it needs the store's lock
         if on_open is not None:
             await on_open(self.store)
-        log_end_first = range(self.store.last_index, 0, -1)
-        rules = newest_rules(self.store.payload(index) or b"" for index in log_end_first)
-        refuse_draft(self.config.directory, rules or self.genesis.rules_version)
+        self._refuse_draft_rules()
         self.kernel, applied, self.history = await loop.run_in_executor(
             None, partial(recover, identity.genesis_bytes, self.store, machine=machine)
         )
@@ -273,6 +271,11 @@ class Node:
             loop.create_task(self._guard("certificate", watch_certificate(identity))),
         ]
         log.info("serving", address=self.config.listen_client, raft_id=self.config.raft_id)
+
+    def _refuse_draft_rules(self) -> None:
+        log_end_first = range(self.store.last_index, 0, -1)
+        rules = newest_rules(self.store.payload(index) or b"" for index in log_end_first)
+        refuse_draft(self.config.directory, rules or self.genesis.rules_version)
 
     def _recovered_membership(self) -> Membership:
         """Returns the membership in the state rebuilt at startup."""

@@ -117,6 +117,7 @@ def test_readers_and_followers_do_not_stop_a_node_with_damaged_segments(sealed: 
     with client_of(nodes, leader, other) as client:
         assert len(list(client.history(shop.shop, signer=shop.signer))) > 12
 
+    assert sealed.metric(leader, "segments_repaired_total") < len(sealed.segments(leader))
     nodes.start(3)  # it needs every segment from the leader
     nodes.settled()
     assert sealed.metric(leader, "segments_repaired_total") == len(sealed.segments(leader))

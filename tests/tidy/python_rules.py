@@ -116,7 +116,7 @@ THIRD_PARTY: Final[dict[str, frozenset[str]]] = {
     "tallystick": _SDK | {"h11", "pyarrow"},  # pyarrow is an extra, loaded where it is used
     "tallystick_node": _SDK | _NODE,
     "tallystick_cluster": _SDK | _NODE | _CLUSTER | {"pytest"},  # pytest loads `testing` itself
-    "tallystick_admin": _SDK | _NODE | _CLUSTER,
+    "tallystick_admin": _SDK | _NODE | _CLUSTER | {"boto3", "botocore", "urllib3"},  # the s3 extra
     "tallystick_demo": _SDK | _NODE | _CLUSTER,
 }
 
