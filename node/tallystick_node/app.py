@@ -8,6 +8,7 @@ process at any point is equally safe; the next start just takes longer.
 
 import asyncio
 import importlib.metadata
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import asdict
 from functools import partial
@@ -199,17 +200,17 @@ class Node:
 
     # -- lifecycle -------------------------------------------------------------------------------
 
-    async def start(self) -> None:
-        """Replays the log, starts the Raft replica and begins serving clients."""
+    async def start(self, on_open: Callable[[Store], Awaitable[None]] | None = None) -> None:
+        """Opens the store, calls `on_open`, replays the log, and starts Raft and the services."""
         loop = asyncio.get_running_loop()
         identity, machine, now_s = self.identity, self._machine, self._machine.monotonic_s
         self.store = Store.open(
             self.config.directory / DATABASE_DIRECTORY, identity, database=self._rows
         )
         check_replaced(self.config.directory)  # only now: it needs the store's lock
-        log_end_first = range(self.store.last_index, 0, -1)
-        rules = newest_rules(self.store.payload(index) or b"" for index in log_end_first)
-        refuse_draft(self.config.directory, rules or self.genesis.rules_version)
+        if on_open is not None:
+            await on_open(self.store)
+        self._refuse_draft_rules()
         self.kernel, applied, self.history = await loop.run_in_executor(
             None, partial(recover, identity.genesis_bytes, self.store, machine=machine)
         )
@@ -270,6 +271,11 @@ class Node:
             loop.create_task(self._guard("certificate", watch_certificate(identity))),
         ]
         log.info("serving", address=self.config.listen_client, raft_id=self.config.raft_id)
+
+    def _refuse_draft_rules(self) -> None:
+        log_end_first = range(self.store.last_index, 0, -1)
+        rules = newest_rules(self.store.payload(index) or b"" for index in log_end_first)
+        refuse_draft(self.config.directory, rules or self.genesis.rules_version)
 
     def _recovered_membership(self) -> Membership:
         """Returns the membership in the state rebuilt at startup."""
