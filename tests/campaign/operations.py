@@ -43,8 +43,10 @@ from tallystick_demo.node_store_checks import compare, read_holdings
 _log = logging.getLogger(__name__)
 
 WORKERS: Final = 2
+# About five payments a second: every check replays the whole log, so more would slow the run.
+THINK_S: Final = 0.8
 # The running client's payments after each action.
-BETWEEN: Final = 4
+BETWEEN: Final = 2
 # Generous, because it only bounds a hang.
 STEP_TIMEOUT_S: Final = 280.0
 
@@ -104,7 +106,8 @@ async def _operate(
                     await asyncio.to_thread(operator.restore)
                 async with under_load(
                     running, traffic, witness, workers=WORKERS, seed=seed + number
-                ):
+                ) as load:
+                    load.think_s = THINK_S
                     if action != "restore":
                         await asyncio.to_thread(getattr(operator, action))
                     await _check(operator, traffic, witness)
