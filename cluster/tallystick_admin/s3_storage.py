@@ -41,6 +41,8 @@ from tallystick_node.peers.identity import GENESIS_FILE
 # Smaller than in a directory, because every run downloads and uploads the last file.
 PART_BYTES: Final = 32 * 1024 * 1024
 _RANGE_BYTES: Final = 1024 * 1024
+# Room for a manifest that lists 10 TB of log.
+_MAX_SMALL_FILE_BYTES: Final = 64 * 1024 * 1024
 _CONFIG: Final = Config(
     connect_timeout=10,
     read_timeout=60,
@@ -125,10 +127,12 @@ class Bucket:
         try:
             with _errors():
                 response = self._client.get_object(**self._key(name))
-                content: bytes = response["Body"].read()
+                content: bytes = response["Body"].read(_MAX_SMALL_FILE_BYTES + 1)
         except FileNotFoundError:
             self._etags[name] = None
             return None
+        if len(content) > _MAX_SMALL_FILE_BYTES:
+            raise StorageError(f"{name} is larger than {_MAX_SMALL_FILE_BYTES:,} bytes")
         self._remember(name, response["ETag"], content)
         return content
 
@@ -221,11 +225,14 @@ class _Object(io.RawIOBase):
         wanted = f"bytes={self._at}-{self._at + len(buffer) - 1}"
         with _errors():
             try:
-                content = self._client.get_object(**self._key, Range=wanted)["Body"].read()
+                body = self._client.get_object(**self._key, Range=wanted)["Body"]
+                content = body.read(len(buffer) + 1)
             except exceptions.ClientError as error:
                 if error.response.get("Error", {}).get("Code") != "InvalidRange":
                     raise
                 return 0  # the range starts after the end of the object
-            buffer[: len(content)] = content
+        if len(content) > len(buffer):
+            raise StorageError("the S3 server ignores range requests")
+        buffer[: len(content)] = content
         self._at += len(content)
         return len(content)

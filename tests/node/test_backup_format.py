@@ -7,12 +7,15 @@ import json
 import random
 from contextlib import closing
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 from tests.node.backup_tools import SignedLog
 
 from tallystick import InvalidArgument
 from tallystick_admin.backup_locations import storage_at
+from tallystick_admin.commands.backup import _take_members_file
+from tallystick_ledger.governance.members_file import file_name
 from tallystick_node.backups.files import CONTENTS_FILE, Backup, DamagedBackupError
 from tallystick_node.backups.log_files import (
     CHUNK_BYTES,
@@ -24,6 +27,7 @@ from tallystick_node.backups.log_files import (
 )
 from tallystick_node.backups.storage import Directory
 from tallystick_node.backups.writer import Writer
+from tallystick_node.storage.damage_reports import DamageReports
 
 
 @pytest.fixture(scope="module")
@@ -60,6 +64,49 @@ def test_an_oversized_chunk_is_not_decompressed() -> None:
     part = Part(1, len(zeros), hashlib.sha256(zeros).hexdigest(), gzip=True)
     with pytest.raises(LogFileError, match="too large"):
         verify(io.BytesIO(gzip.compress(zeros)), part)
+
+
+def test_a_chunk_cannot_change_between_two_reads(tmp_path: Path) -> None:
+    part = Part(1, 4, "", gzip=False)
+    (path := tmp_path / part.name).parent.mkdir()
+    path.write_bytes(b"real")
+    with closing(JoinedFiles(Directory(tmp_path), [part])) as joined:
+        assert joined.read(4) == b"real"
+        joined.close()
+        path.write_bytes(b"fake")
+        with pytest.raises(LogFileError, match="changed while"):
+            joined._load(0)  # as after its eviction from the cache
+
+
+def test_a_missing_full_file_is_noticed(
+    log: SignedLog, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(Directory, "part_bytes", 1)
+    backup = Backup.create(tmp_path, log.genesis)
+    for count in (1, 2):
+        extend(log, backup, count)
+    backup.require_files()
+    first, _ = backup.contents.parts
+    (tmp_path / first.name).unlink()
+    with pytest.raises(DamagedBackupError, match="--repair"):
+        backup.require_files()
+
+
+def test_damaged_members_files_do_not_stop_a_backup_from_a_node(
+    log: SignedLog, tmp_path: Path
+) -> None:
+    backup, writer = Backup.create(tmp_path / "backup", log.genesis), Mock()
+    for each in (tmp_path, tmp_path / "backup"):
+        (each / file_name(log.genesis.ledger_id)).write_text("{")
+    _take_members_file(tmp_path, backup, writer)
+    writer.use_proofs.assert_called_once_with(())
+
+
+def test_waiting_for_a_repair_starts_an_attempt() -> None:
+    reports = DamageReports()
+    reports.report(1)
+    reports.on_new = lambda: reports.finish(1, is_repaired=True)
+    assert reports.wait(1)
 
 
 def test_a_backup_of_format_1_is_continued_in_format_2(log: SignedLog, tmp_path: Path) -> None:

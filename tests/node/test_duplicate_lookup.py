@@ -101,7 +101,7 @@ async def test_an_envelope_in_a_damaged_segment_is_not_denied(
     monkeypatch.setattr(past.store, "index_of_sequence", lambda _: 1)
     monkeypatch.setattr(past.store, "payload", damaged)
     assert await past.originals.by_header([past.envelope(1, until_ns)]) == [Code.UNAVAILABLE]
-    assert past.originals._read([1]) == {}
+    assert past.originals._read([1, 2]) == {1: Code.UNAVAILABLE, 2: Code.UNAVAILABLE}
 
 
 async def test_a_copy_that_was_in_flight_is_not_denied(past: Past) -> None:

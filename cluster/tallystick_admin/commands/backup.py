@@ -3,6 +3,7 @@
 Suitable for cron: it exits with 0 on success, or with 1 and one line on standard error.
 """
 
+from functools import partial
 from pathlib import Path
 from typing import Annotated
 
@@ -27,7 +28,7 @@ from tallystick_admin.commands.audit import open_store
 from tallystick_cluster.commands.error_conversion import command_errors, reason_of
 from tallystick_cluster.commands.progress import progress
 from tallystick_ledger.genesis import Genesis
-from tallystick_ledger.governance.members_file import file_name
+from tallystick_ledger.governance.members_file import MembersFile, file_name
 from tallystick_node.backups.files import CONTENTS_FILE, Backup, BackupError, DamagedBackupError
 from tallystick_node.backups.restore import add_log_of
 from tallystick_node.backups.storage import Storage, StorageError
@@ -98,6 +99,7 @@ def backup(
             _repair(opened.client, found, rate)
         try:
             complaints = _copy(opened.client, found, rate, quorum)
+            found.require_files()
         except (AccessDenied, ConfigurationError):
             raise
         except DamagedBackupError as error:
@@ -147,9 +149,17 @@ def _add_from(node: Path, storage: Storage) -> Report:
 def _take_members_file(node: Path, found: Backup, writer: Writer) -> None:
     """Saves and uses the node's members file, unless the backup has a longer one."""
     name = file_name(found.genesis.ledger_id)
-    files = [read_given(node / name, found.genesis)[0]] if (node / name).exists() else []
-    longest = max([*files, members_in(found, found.genesis)[0]], key=lambda each: len(each.steps))
-    if files:
+    files = [MembersFile(found.genesis)]
+    readers = [partial(members_in, found)]
+    if (node / name).exists():
+        readers.append(partial(read_given, node / name))
+    for read in readers:
+        try:
+            files.append(read(found.genesis)[0])
+        except InvalidArgument as error:  # in a disaster, the other copy may be enough
+            typer.echo(f"tallystick: ignored: {error.details}", err=True)
+    longest = max(files, key=lambda each: len(each.steps))
+    if longest.steps:
         found.storage.write(name, longest.encode().encode())
     writer.use_proofs(longest.steps)
 

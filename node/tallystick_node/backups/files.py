@@ -259,6 +259,13 @@ class Backup:
         for part in self.contents.parts:
             self.verify(part)
 
+    def require_files(self) -> None:
+        """Raises `DamagedBackupError` if a log file is missing, without reading the others."""
+        names = set(self.storage.names())
+        for part in self.contents.parts:
+            if part.name not in names:
+                self.verify(part)
+
     def verify(self, part: Part) -> None:
         """Verifies one log file against its checksum.
 

@@ -155,6 +155,7 @@ class JoinedFiles:
         # Where each chunk starts in the log and in its file, up to the first unread chunk.
         self._starts, self._offsets = array("Q", [0]), array("Q", [0])
         self._hashed = hashlib.sha256()
+        self._digests: list[bytes] = []  # of each chunk as it was first read
         self._chunk = lru_cache(_CACHED_CHUNKS)(self._load)
         self._open: tuple[Part, IO[bytes]] | None = None
         self.position = 0
@@ -199,7 +200,8 @@ class JoinedFiles:
             self._starts.append(start + len(chunk))
             self._offsets.append(file.tell() if len(chunk) < left else 0)
             self._hashed.update(chunk)
-        elif start + len(chunk) != self._starts[number + 1]:
+            self._digests.append(hashlib.sha256(chunk).digest())
+        elif hashlib.sha256(chunk).digest() != self._digests[number]:
             raise LogFileError(f"{part.name} changed while it was being read")
         return chunk
 

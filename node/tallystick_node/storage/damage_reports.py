@@ -8,7 +8,7 @@ class DamageReports:
     """The segments that await a repair, identified by their first log index. Thread-safe.
 
     Attributes:
-        on_new: Called on the reporting thread when a segment is added.
+        on_new: Called on the reporting thread when a segment is added or awaited.
         wait_s: The timeout of `wait`, or None for none. It is 0 while no scrubber is running.
     """
 
@@ -42,6 +42,7 @@ class DamageReports:
         """Blocks until the next attempt to repair a segment ends, and returns whether it worked."""
         with self._changed:
             before = self._failures.get(first)
+            self.on_new()  # the pause between attempts can be longer than this wait
             self._changed.wait_for(
                 lambda: before is None or self._failures.get(first) != before, self.wait_s
             )

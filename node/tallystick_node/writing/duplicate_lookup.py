@@ -74,9 +74,9 @@ class DuplicateLookup:
         self._thread = SharedThreads(1, "earlier answers")
         self.close = self._thread.close
 
-    async def by_sequence(self, first_sequences: Sequence[int]) -> Mapping[int, Original]:
+    async def by_sequence(self, first_sequences: Sequence[int]) -> Mapping[int, Original | Code]:
         """Returns the original results of the envelopes that start at these sequence numbers, up to
-        a limit on reads.
+        a limit on reads. One in a damaged segment gets UNAVAILABLE, which leaves its outcome open.
 
         Raises:
             ReadTimeoutError: The newest block's rows were not written in time.
@@ -95,18 +95,19 @@ class DuplicateLookup:
 
     # -- lookup thread ---------------------------------------------------------------------------
 
-    def _read(self, wanted: Sequence[int]) -> dict[int, Original]:
+    def _read(self, wanted: Sequence[int]) -> dict[int, Original | Code]:
         """Reads the original results of the envelopes at these sorted sequence numbers, up to a
         limit on reads.
         """
-        found: dict[int, Original] = {}
+        found: dict[int, Original | Code] = {}
         budget = MAX_ORIGINAL_BYTES
         at = 0
         while at < len(wanted) and budget > 0:
             try:
                 block = self._block_of(wanted[at])
             except DamagedSegmentError:
-                break  # the remaining envelopes get OVERLOADED, and are retried
+                found[wanted[at]], block = Code.UNAVAILABLE, None
+                budget -= MIN_BLOCK_COST_BYTES
             end = at + 1
             if block is not None:
                 budget -= max(len(block.content), MIN_BLOCK_COST_BYTES)

@@ -51,7 +51,7 @@ class Original:
 
 
 class Lookups(Protocol):
-    async def by_sequence(self, first_sequences: Sequence[int]) -> Mapping[int, Original]:
+    async def by_sequence(self, first_sequences: Sequence[int]) -> Mapping[int, Original | Code]:
         """Returns the original results of the envelopes that start at these sequence numbers, where
         available.
         """
