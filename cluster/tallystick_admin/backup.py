@@ -123,7 +123,7 @@ def _blocks(
     while writer.tree_size < end and not writer.is_full:
         page = client.proofs.blocks(writer.next_sequence, endpoint=endpoint)
         if not page:
-            raise BackupError("the node is missing part of the log")
+            raise BackupError("the node is missing part of the log that the backup needs")
         for each in page:
             yield each
             if writer.tree_size >= end or writer.is_full:

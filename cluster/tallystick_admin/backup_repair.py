@@ -61,7 +61,7 @@ def _fetch(client: Client, endpoint: str, backup: Backup, part: Part, pace: Thro
         while copy.size_bytes < part.size_bytes:
             page = client.proofs.blocks(sequence, endpoint=endpoint)
             if not page:
-                raise BackupError("the node is missing part of the log")
+                raise BackupError("the node is missing part of the log that the backup needs")
             for block, _ in page:
                 header = block_header(block)
                 sequence = header.first_sequence + header.record_count

@@ -250,7 +250,7 @@ def test_the_row_of_the_sealed_log_is_checked(tmp_path: Path) -> None:
     row[20] ^= 1
     store._database.rows.put(b"sealed", bytes(row))
     store.close()
-    with pytest.raises(DamagedLogError, match="sealed log"):
+    with pytest.raises(DamagedLogError, match="lists the log segments"):
         Store.open(tmp_path, OWNER)
 
 

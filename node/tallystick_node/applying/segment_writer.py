@@ -68,7 +68,7 @@ class Cutter:
             return False
         self._writer = None
         if not self._store.room.has_room(self._segment_bytes):
-            raise OSError(errno.ENOSPC, "the disk is full")
+            raise OSError(errno.ENOSPC, "cannot write a log segment: the disk is full")
         if writer is None:
             writer, self._written_bytes = self._store.segments.begin(), 0
         for entry in self._store.entries(low, applied_index + 1, SEALED_AT_ONCE_BYTES):

@@ -45,8 +45,8 @@ def add_all(backup: Backup, directories: Mapping[int, Path], *, threads: int) ->
     voters = Membership.from_genesis(backup.genesis).voters
     if absent := voters - directories.keys():
         raise BackupError(
-            f"the directory of node {min(absent)} is missing: that node may have acknowledged "
-            "later entries"
+            f"the directory of node {min(absent)} is missing, and that node may have acknowledged "
+            "entries that the backup lacks"
         )
     with _stores(directories) as stores, ExitStack() as stack:
         raft_id = most_complete(stores)

@@ -34,7 +34,7 @@ def leaf_hashes(content: bytes, row: bytes) -> Iterator[bytes]:
     """
     block = AppliedBlock(content, row)
     if len(block.applied.effect_counts) != block.header.envelope_count:
-        raise ValueError("the results belong to a different block")
+        raise ValueError("the execution results belong to a different block")
     for position, (first, count, at) in enumerate(block.envelopes()):
         results = merkle.root_of(block.results_of(first, count), RESULT_BYTES) if row else b""
         yield Leaf(

@@ -347,7 +347,8 @@ def check_log(
         raise _damaged(expected, f"meta row ({error})") from error
     if expected != state.last_index + 1:
         raise DamagedLogError(
-            f"the log ends at index {expected - 1}, but its state row says {state.last_index}",
+            f"the log ends at index {expected - 1}, but the stored Raft state says "
+            f"{state.last_index}",
             min(expected, state.last_index + 1),
         )
     if state.hard_state.commit > state.last_index:

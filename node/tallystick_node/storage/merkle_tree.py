@@ -99,7 +99,7 @@ class TreeRows:
             size, root = _SIGNED.unpack(checked(row, _SIGNED.size))
         except ValueError as error:
             raise DamagedLogError(
-                "the record of the last tree that this node signed is corrupt"
+                "the stored copy of the last checkpoint that this node signed is corrupt"
             ) from error
         return size, root
 

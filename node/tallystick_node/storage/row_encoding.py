@@ -97,7 +97,7 @@ class StateRow:
         """Parses the row, raising ValueError if it is corrupt."""
         magic, term, vote, commit, last, group = _STATE.unpack(checked(row, _STATE.size))
         if magic != _STATE_MAGIC:
-            raise ValueError("the hard state has an unknown version")
+            raise ValueError("the stored Raft hard state has an unknown format version")
         return cls(HardState(term, vote, commit), last, group)
 
 
@@ -150,7 +150,7 @@ class EntryMeta:
     def decode(cls, row: bytes) -> Self:
         """Parses the row, raising ValueError if it is malformed."""
         if len(row) not in {_META.size, _META.size + 1}:
-            raise ValueError("an entry's meta row has an invalid size")
+            raise ValueError("the metadata of a log entry has an invalid size")
         kind = DigestKind(row[_META.size]) if len(row) > _META.size else DigestKind.SHA_256
         term, length, digest = _META.unpack_from(row)
         return cls(term, length, digest, kind)
@@ -174,7 +174,10 @@ class OwnerRow:
         """Parses the row, raising ValueError if it is corrupt."""
         magic, ledger_id, raft_id, incarnation = _OWNER.unpack(checked(row, _OWNER.size))
         if magic != _OWNER_MAGIC:
-            raise ValueError("the owner row has an unknown version")
+            raise ValueError(
+                "the database row that names the store's node and ledger has an unknown format "
+                "version"
+            )
         return cls(ledger_id, raft_id, incarnation)
 
 
@@ -190,5 +193,5 @@ def checked(row: bytes, size: int) -> bytes:
         ValueError: The size or checksum is wrong.
     """
     if len(row) != size + _CHECK_BYTES or checksum(row[:size]) != row[size:]:
-        raise ValueError("a row does not match its checksum")
+        raise ValueError("a database row does not match its checksum")
     return row[:size]

@@ -75,7 +75,8 @@ class SealedRow:
         table, term = segment.table, self.runs[-1][1] if self.runs else 0
         if table.first != self.last + 1 or table.previous != self.name or table.runs[0][1] < term:
             raise ValueError(
-                f"{segment.path} does not continue the sealed log, which ends at entry {self.last}"
+                f"{segment.path} does not start right after the previous segment, which ends at "
+                f"entry {self.last}"
             )
         runs = table.runs[1:] if table.runs[0][1] == term else table.runs
         return type(self)(self.whole_from, table.last, table.name, self.runs + runs)
@@ -91,7 +92,9 @@ class SealedRow:
         content = checked(row, len(row) - len(checksum(b"")))
         magic, runs, whole_from, last, name = _SEALED.unpack_from(content)
         if magic != _MAGIC or len(content) != _SEALED.size + runs * _RUN.size:
-            raise ValueError("the row has an unknown version")
+            raise ValueError(
+                "the database row that lists the log segments has an unknown format version"
+            )
         return cls(whole_from, last, name, tuple(_RUN.iter_unpack(content[_SEALED.size :])))
 
 
@@ -120,7 +123,9 @@ class SealedLog:
         try:
             self.row = SealedRow() if row is None else SealedRow.decode(row)
         except (ValueError, struct.error) as error:
-            raise DamagedLogError(f"the sealed log's database row is corrupt: {error}") from error
+            raise DamagedLogError(
+                f"the database row that lists the log segments is corrupt: {error}"
+            ) from error
 
     def begin(self) -> SegmentWriter:
         """Returns a writer for the next segment.

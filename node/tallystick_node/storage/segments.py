@@ -100,11 +100,13 @@ class Table:
     def decode(cls, content: bytes) -> Self:
         """Parses a table, raising ValueError if it is malformed."""
         if len(content) < _HEAD.size:
-            raise ValueError("the segment table is truncated")
+            raise ValueError("the log segment's table of contents is truncated")
         magic, runs, chunks, _, first, last, ledger_id, previous = _HEAD.unpack_from(content)
         middle = _HEAD.size + runs * _RUN.size
         if magic != _MAGIC or len(content) != middle + chunks * _CHUNK.size:
-            raise ValueError("the segment table has an unknown version or an invalid size")
+            raise ValueError(
+                "the log segment's table of contents has an unknown version or an invalid size"
+            )
         table = cls(
             first,
             last,
@@ -117,7 +119,7 @@ class Table:
             starts = [start for start, _ in parts]
             rising = all(one < other for one, other in pairwise(starts))
             if not starts or not rising or starts[0] != first or starts[-1] > last:
-                raise ValueError("the segment table is inconsistent")
+                raise ValueError("the log segment's table of contents is inconsistent")
         return table
 
 
@@ -148,15 +150,19 @@ class Segment:
                 table_bytes, chunks, magic = _FOOT.unpack(file.read())
                 start = end - table_bytes - chunks * _SIZE.size
                 if magic != _MAGIC or start < 0:
-                    raise ValueError("invalid footer")
+                    raise ValueError("the log segment has an invalid footer")
                 file.seek(start)
                 content = file.read(table_bytes)
                 sizes = tuple(size for (size,) in _SIZE.iter_unpack(file.read(end - file.tell())))
             if hashlib.sha256(content).digest() != name:
-                raise ValueError("the table does not match the hash in the file name")
+                raise ValueError(
+                    "the log segment's table of contents does not match the hash in the file name"
+                )
             table = Table.decode(content)
             if len(sizes) != len(table.chunks) or sum(sizes) != start or table.first != first:
-                raise ValueError("the table is inconsistent with the file")
+                raise ValueError(
+                    "the log segment's table of contents is inconsistent with the file"
+                )
         except (OSError, ValueError, struct.error) as error:
             raise DamagedLogError(f"{path} is corrupt: {error}", first) from error
         return cls(path, table, sizes)
@@ -236,7 +242,7 @@ class Segment:
                 packed = file.read(self._offsets[at + 1] - self._offsets[at])
             chunk = zlib.decompressobj().decompress(packed, _MAX_CHUNK_BYTES)
             if hashlib.sha256(chunk).digest() != digest:
-                raise ValueError("a chunk does not match its digest")
+                raise ValueError("a compressed chunk of the log segment does not match its digest")
         except (OSError, ValueError, zlib.error) as error:
             raise DamagedLogError(
                 f"{self.path} is corrupt from entry {first} on: {error}; run `tallystick node "

@@ -329,11 +329,15 @@ def _open_database(database: type[Database], path: Path, mark: SyncMark, turn: i
 def _check_owner(database: Database, owner: Owner) -> None:
     row: bytes | None = database.rows.get(OWNER_KEY)
     if row is None:
-        raise NotInitialisedError("the store was not fully created: its owner row is missing")
+        raise NotInitialisedError(
+            "the store was not fully created: the row that names its node and ledger is missing"
+        )
     try:
         found = OwnerRow.decode(row)
     except ValueError as error:
-        raise DamagedLogError(f"the store's owner row is corrupt: {error}") from error
+        raise DamagedLogError(
+            f"the database row that names the store's node and ledger is corrupt: {error}"
+        ) from error
     for name, own, other in (
         ("ledger", owner.ledger_id.hex(), found.ledger_id.hex()),
         ("node", owner.raft_id, found.raft_id),

@@ -127,7 +127,10 @@ class SyncMark:
     def _write(self, group: int) -> None:
         row = _encode(group, self._magic)
         if os.pwrite(self._descriptor, row, 0) != len(row):
-            raise OSError(errno.EIO, "short write to the sync mark")
+            raise OSError(
+                errno.EIO,
+                "short write to the file SYNCED, which records how much of the log is on disk",
+            )
         self._group = group
 
 
