@@ -83,6 +83,18 @@ def test_a_receipt_says_who_paid_whom(run: Run, tmp_path: Path, genesis_file: st
     assert data["timestamp_ns_text"] == str(data["timestamp_ns"])
 
 
+def test_a_signed_majority_is_explained(run: Run, tmp_path: Path, genesis_file: str) -> None:
+    whole, file = receipt(), tmp_path / "2.tlog-proof"
+    signatures = whole.checkpoint.signatures
+    per_node = len(signatures) // 3
+    for nodes, advice in ((1, "Do not trust"), (2, "add --quorum 2")):
+        fewer = replace(whole.checkpoint, signatures=signatures[: nodes * per_node])
+        file.write_text(replace(whole, checkpoint=fewer).encode())
+        ran = run("verify", str(file), "--genesis", genesis_file)
+        assert (ran.exit_code, advice in ran.err) == (1, True), ran.err
+    assert run("verify", str(file), "--genesis", genesis_file, "--quorum", "2").exit_code == 0
+
+
 def test_only_a_false_receipt_proves_nothing(run: Run, tmp_path: Path, genesis_file: str) -> None:
     text, file = receipt().encode(), tmp_path / "2.tlog-proof"
     cases = {

@@ -7,6 +7,8 @@ import pytest
 from tests.client.test_cli import cluster, market, run
 
 from tallystick import Client, InvalidArgument, ReferenceUsed, reference_number
+from tallystick_ledger.ids import HoldId
+from tallystick_ledger.proofs.cross_ledger import reference_of
 
 __all__ = ["cluster", "market", "run"]  # fixtures
 
@@ -42,6 +44,14 @@ def test_a_repeated_text_reference_names_the_earlier_record(run, command):
     assert f"already used by record {sequence}," in again.err
     found = run("history", "till", "--reference", "pi_3Nx", "--json").json
     assert [each["sequence"] for each in found["records"] if each["code"] == "OK"] == [sequence]
+
+
+@pytest.mark.usefixtures("market")
+def test_a_relayers_transfer_is_found_by_the_id_of_its_hold(run):
+    hold = HoldId(bytes(range(16)))
+    for reference in (reference_of(hold), 7):
+        run("transfer", "till", "shop", "1 USD", "-k", "alice", "--reference", str(reference))
+    assert len(run("history", "till", "--reference", hold.hex(), "--json").json["records"]) == 1
 
 
 @pytest.mark.usefixtures("market")

@@ -58,11 +58,13 @@ async def test_limits_of_accounts_principals_and_payees(market: Market) -> None:
     with pytest.raises(errors.LimitExceeded) as caught:
         await client.reserve(market.payer_account, market.payee_account, 51)
     assert (caught.value.scope, caught.value.resets_at_ns) == (LimitTarget.PAYEE, None)
+    assert "Close open holds" in str(caught.value)
     hold = await client.reserve(market.payer_account, market.payee_account, 50)
     await hold.release(signer=market.payee)
     with pytest.raises(errors.LimitExceeded) as caught:
         await client.transfer(market.payer_account, market.payee_account, 71)
     assert caught.value.scope is LimitTarget.ACCOUNT
+    assert "reset" not in str(caught.value)
     assert len(await client.limits(market.payer.principal)) == 3
     assert await client.limits(market.payer.principal, signer=market.payee) == []
 

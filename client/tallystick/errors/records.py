@@ -329,6 +329,9 @@ class LimitExceeded(RecordRefused, codes="LIMIT_EXCEEDED"):
         self.resets_at_ns = TimestampNs(resets_at_ns) if limit.resets_in_s else None
         said = limit_exceeded_message(limit, self.resets_at_ns)
         self.say(said, is_alone=receipt.record_count == 1)
+        if self.resets_at_ns is None:
+            first = "Close open holds, use" if limit.window.name == "HELD" else "Use"
+            self.advice = f"{first} a smaller amount, or raise the limit with an OWNER key."
 
 
 class CapExceeded(RecordRefused, codes="CAP_EXCEEDED"):

@@ -4,6 +4,7 @@ On a terminal, each line describes a record in words. Piped output has four mach
 before the description: sequence number, time, kind and result. `--raw` prints every field.
 """
 
+import re
 import sys
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
@@ -41,7 +42,8 @@ from tallystick.texts.timestamps import format_instant
 from tallystick_ledger.codes import Code
 from tallystick_ledger.config.toml_json_parsing import did_you_mean
 from tallystick_ledger.errors import LedgerError
-from tallystick_ledger.ids import AccountId
+from tallystick_ledger.ids import AccountId, HoldId
+from tallystick_ledger.proofs.cross_ledger import reference_of
 from tallystick_ledger.records import Kind
 from tallystick_ledger.results import Cause
 
@@ -77,7 +79,7 @@ def history(
     ] = "",
     reference: Annotated[
         str | None,
-        typer.Option(help="List only records with this reference (a number or a string)."),
+        typer.Option(help="List only records with this reference (a number, string or hold ID)."),
     ] = None,
     since: Annotated[
         str,
@@ -103,7 +105,7 @@ def history(
     balance. With `--follow --json`, each line is one JSON object.
     """
     period = period_of(since, until, zone)
-    matches = partial(_has_reference, None if reference is None else reference_number(reference))
+    matches = partial(_has_reference, None if reference is None else _numbers(reference))
     with options.session(owner=account) as opened:
         account_id = opened.book.account(account)
         other = opened.book.account(counterparty) if counterparty else None
@@ -140,8 +142,16 @@ def history(
         )
 
 
-def _has_reference(number: int | None, entry: HistoryRecord) -> bool:
-    return number is None or getattr(readable_record(entry), "reference", None) == number
+def _numbers(reference: str) -> set[int]:
+    """Returns a reference's number, and for a hold ID also the reference that a relayer uses."""
+    numbers = {reference_number(reference)}
+    if re.fullmatch("[0-9a-f]{32}", reference):
+        numbers.add(reference_of(HoldId(bytes.fromhex(reference))))
+    return numbers
+
+
+def _has_reference(numbers: set[int] | None, entry: HistoryRecord) -> bool:
+    return numbers is None or getattr(readable_record(entry), "reference", None) in numbers
 
 
 def _follow(

@@ -191,12 +191,20 @@ class _Checked:
 
 
 def _endorsed(file: Path, read: SignedReceipt, history: History, quorum: int | None) -> Endorsement:
+    endorsement = None
     try:
         endorsement = history.verify(read)
         endorsement.require(quorum)
     except UnknownNodesError as error:
         raise CommandFailed(f"Cannot verify {file}: {error}.", advice=GET_ONE) from error
     except ProofError as error:
+        if endorsement is not None and 2 * len(endorsement.cosigners) > endorsement.node_count:
+            raise CommandFailed(
+                f"{file} is signed by a majority of the nodes, but not by enough: {error}.",
+                advice=f"To accept a majority, add --quorum {len(endorsement.cosigners)}. For all "
+                f"signatures, run `tallystick receipt ACCOUNT {read.sequence}` when all nodes are "
+                "running.",
+            ) from error
         raise CommandFailed(
             f"{file} failed verification: {error}.", advice="Do not trust its contents."
         ) from error
