@@ -4,9 +4,10 @@ Usage:
 
     make locust                                     starts its own cluster; 30 s, headless
     locust -f loadtests/locustfile.py --headless …  the same, with Locust's own options
+    locust -f loadtests/locustfile.py -H PROFILE …  tests a running ledger, with an operator's key
 
 Set `TALLYSTICK_LOAD_DIR` to test a ledger that was prepared in that directory instead. This is
-required for multiple processes.
+required for multiple processes. A single process checks all balances at the end.
 
 `TransferUser` submits single-transfer envelopes back to back, or at `--user-rate`. `BulkUser`
 submits one envelope of 8,190 transfers per second. Envelopes are signed before the first user
@@ -16,11 +17,13 @@ running on several machines.
 All users in a process share one gRPC channel. gRPC runs on gevent here, so do not use asyncio.
 """
 
+import math
 import os
 import sys
 import time
 from collections.abc import Callable
 from functools import partial
+from pathlib import Path
 from typing import Any
 
 import gevent
@@ -34,17 +37,23 @@ from grpc.experimental import gevent as grpc_gevent
 grpc_gevent.init_gevent()
 
 from locust import LoadTestShape, User, constant_throughput, events, task  # noqa: E402
+from locust.exception import StopTest  # noqa: E402
 
-from tallystick_loadtests.errors import BenchError  # noqa: E402
+from tallystick_loadtests.errors import BenchError, SetupFailedError  # noqa: E402
 from tallystick_loadtests.response_counts import header_digests  # noqa: E402
-from tallystick_loadtests.swarm.client import NotAcceptedError, SwarmClient  # noqa: E402
+from tallystick_loadtests.swarm.client import (  # noqa: E402
+    NoAnswerError,
+    NotAcceptedError,
+    SwarmClient,
+)
 from tallystick_loadtests.swarm.directory import (  # noqa: E402
     DIRECTORY_VARIABLE,
     LoadDirectory,
     Told,
 )
 from tallystick_loadtests.swarm.envelope_pool import Pool, bulk_pool, single_pool  # noqa: E402
-from tallystick_loadtests.swarm.local_cluster import TemporaryCluster  # noqa: E402
+from tallystick_loadtests.swarm.local_cluster import TemporaryLoad, verify  # noqa: E402
+from tallystick_loadtests.swarm.money import Movements  # noqa: E402
 
 BULKS_PER_USER_PER_S = 1.0
 
@@ -58,7 +67,9 @@ class Load:
         self.bulks = bulk_pool(directory.population)
         self.client = SwarmClient(directory.target, gevent.sleep)
         self.acknowledged: list[bytes] = []
+        self.movements = Movements()
         self.transfers = 0
+        self.started_at: float | None = None  # Unix time, once the envelopes are signed
         self._started_s = self._cpu_s = 0.0
 
     def start(self, singles: int, bulks: int) -> None:
@@ -66,10 +77,18 @@ class Load:
         self.singles.fill(singles, _yield_to_gevent)
         self.bulks.fill(bulks, _yield_to_gevent)
         self._started_s, self._cpu_s = time.perf_counter(), time.process_time()
+        self.started_at = time.time()
 
     def submit(self, message: bytes) -> int:
         """Submits an envelope, records its acknowledgement and returns the response size."""
-        answer = self.client.submit(message)
+        self.movements.undecided.add(message)  # and stays so if Locust kills this user
+        try:
+            answer = self.client.submit(message)
+        except NotAcceptedError as error:
+            if not isinstance(error, NoAnswerError):
+                self.movements.undecided.remove(message)
+            raise
+        self.movements.paid(message)
         self.acknowledged += header_digests(message)
         self.transfers += int.from_bytes(message[12:16], "little")
         return len(answer.outcomes) + len(answer.results)
@@ -86,6 +105,7 @@ class Load:
             transfers=self.transfers,
         )
         self.directory.tell(told, self.acknowledged)
+        self.movements.write(self.directory.path)
 
 
 def _yield_to_gevent() -> None:
@@ -208,37 +228,77 @@ def count_bulk_users(environment: Any, **_: object) -> None:  # noqa: ANN401 - l
 
 
 def find_load(environment: Any, **_: object) -> None:  # noqa: ANN401 - locust's own
-    """Opens the load directory from the environment, or else starts a local cluster."""
+    """Opens the load directory from the environment, or else prepares one."""
     options = environment.parsed_options
-    if options.master:
-        return
+    host = environment.profile_host = options.host or None
+    is_prepared = bool(os.environ.get(DIRECTORY_VARIABLE)) or options.worker or options.master
     try:
-        if os.environ.get(DIRECTORY_VARIABLE) or options.worker:
-            environment.load_directory = LoadDirectory.from_environment()
+        if host and is_prepared:
+            raise SetupFailedError(
+                f"-H cannot be used with {DIRECTORY_VARIABLE} or with several processes: the load "
+                "directory determines the ledger"
+            )
+        if host and not Path(host).exists():
+            raise SetupFailedError(
+                f"invalid -H {host}: expected the path of a profile, because an address lacks the "
+                "CA, the genesis and a key. For a gateway, use gateway_locustfile.py"
+            )
+        if options.master:
+            environment.events.quit.add_listener(remind_to_verify)
+        elif is_prepared:
+            load = environment.load_directory = LoadDirectory.from_environment()
+            if not options.worker:
+                environment.events.quit.add_listener(partial(leave, partial(verify, load)))
         else:
-            own = TemporaryCluster.start()
+            own = TemporaryLoad.start(host)
             environment.load_directory = own.load
-            environment.events.quit.add_listener(partial(leave, own))
+            environment.events.quit.add_listener(partial(leave, own.finish))
     except BenchError as error:
         sys.stderr.write(f"locust: {error}\n")
         sys.exit(1)
+    if options.master:
+        environment.events.worker_report.add_listener(partial(exclude_signing, environment))
+    elif options.worker:
+        environment.events.report_to_master.add_listener(partial(report_start, environment))
 
 
-def leave(own: TemporaryCluster, **_: object) -> None:
-    """Verifies and stops the local cluster, exiting with an error if the check fails."""
-    if code := own.finish():
+def leave(check: Callable[[], int], **_: object) -> None:
+    if code := check():
         sys.exit(code)
+
+
+def remind_to_verify(**_: object) -> None:
+    sys.stderr.write(
+        "locust: the balances are not checked yet: collect the workers' moved-*.json files in one "
+        "load directory, and run `python -m tallystick_loadtests.swarm verify` on it\n"
+    )
+
+
+def report_start(environment: Any, data: dict[str, Any], **_: object) -> None:  # noqa: ANN401
+    load = getattr(environment, "load", None)
+    data["started_at"] = load and load.started_at
+
+
+def exclude_signing(environment: Any, data: dict[str, Any], **_: object) -> None:  # noqa: ANN401
+    """Starts the master's clock when the first worker had signed its envelopes."""
+    if started_at := data.get("started_at"):
+        environment.started_at = min(environment.started_at, started_at)
+        environment.stats.total.start_time = environment.started_at
 
 
 def start_load(environment: Any, **_: object) -> None:  # noqa: ANN401 - locust's own
     options = environment.parsed_options
+    if not options.worker and (environment.host or None) != environment.profile_host:
+        raise StopTest("the host cannot be changed in the web UI: restart with -H")
+    environment.started_at = math.inf
     if not options.master:
         environment.load = Load(environment.load_directory)
         environment.load.start(options.singles, options.bulks)
+        environment.stats.reset_all()  # so that the rates exclude signing
 
 
 def stop_load(environment: Any, **_: object) -> None:  # noqa: ANN401 - locust's own
-    if not environment.parsed_options.master:
+    if hasattr(environment, "load"):
         environment.load.stop()
 
 

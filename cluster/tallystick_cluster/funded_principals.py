@@ -165,12 +165,14 @@ def plan_population(
     parties: int,
     accounts_each: int,
     funds: int = FUNDS,
+    principal: PrincipalId | None = None,
 ) -> Plan:
     """Signs the envelopes that create a unit, a set of payers, and the payers' accounts.
 
-    Each account is issued `funds`. `operator` must be the only operator key in the genesis.
+    Each account is issued `funds`. `principal` is the operator's, by default that of the first
+    operator in the genesis. The ledger must not require more than one operator's signature.
     """
-    owner = Party(operator.seed, operator_principal(ledger_id, 0), b"")
+    owner = Party(operator.seed, principal or operator_principal(ledger_id, 0), b"")
     registration, making = owner.draft(ledger_id), owner.draft(ledger_id)
     registered = [_register(registration) for _ in range(parties + 1)]
     issuer = registered.pop()

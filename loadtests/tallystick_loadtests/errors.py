@@ -9,6 +9,7 @@ BenchError
 ├── PeerMissingError       a baseline system is not installed or cannot run here
 ├── UnsupportedProfileError        a baseline system does not support the profile
 ├── PeerFailedError        a baseline's program failed; includes the end of its output
+├── WrongMoneyError        balances or charges differ from what was acknowledged
 └── LoadNotPreparedError   Locust found no prepared load directory
 """
 
@@ -47,6 +48,10 @@ class UnsupportedProfileError(BenchError):
 
 class PeerFailedError(BenchError):
     """A program of a baseline system failed."""
+
+
+class WrongMoneyError(BenchError):
+    """The ledger's balances or charges differ from what was acknowledged."""
 
 
 class LoadNotPreparedError(BenchError):

@@ -84,7 +84,7 @@ import sys
 from types import SimpleNamespace
 sys.path.insert(0, {str(repository_root / "loadtests")!r})
 import locustfile
-options = SimpleNamespace(master=False, worker=True)
+options = SimpleNamespace(master=False, worker=True, host=None)
 locustfile.find_load(SimpleNamespace(parsed_options=options))
 """
     done = _run(tmp_path, "-c", code)

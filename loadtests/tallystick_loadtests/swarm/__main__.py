@@ -3,12 +3,13 @@
 Usage:
 
     python -m tallystick_loadtests.swarm run --seconds 30 --users 64
-    python -m tallystick_loadtests.swarm prepare --cluster my-cluster --out my-load
+    python -m tallystick_loadtests.swarm prepare --profile tallystick.toml --out my-load
+    python -m tallystick_loadtests.swarm verify my-load
 
 `run`, which `make locust` uses, creates a cluster and runs Locust against it. It exits with 1 if a
-request failed or an acknowledged envelope is not on disk. `prepare` only writes the files that
-Locust needs for a running cluster; see loadtests/README.md for distributed runs. A manually started
-Locust calls `up` and `check` before and after its run (local_cluster.py).
+request failed, a balance is wrong or an acknowledged envelope is not on disk. `prepare` creates
+test accounts on a running ledger, and `verify` checks their balances; see loadtests/README.md. A
+manually started Locust calls these commands, or `up` and `check`, itself (local_cluster.py).
 """
 
 import json
@@ -23,10 +24,17 @@ from rich.console import Console
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_loadtests.progress import Screen
 from tallystick_loadtests.session import READ_NODE, start_cluster
-from tallystick_loadtests.swarm.directory import DIRECTORY_VARIABLE
+from tallystick_loadtests.swarm.directory import DIRECTORY_VARIABLE, LoadDirectory
 from tallystick_loadtests.swarm.local_cluster import LOAD
+from tallystick_loadtests.swarm.money import verify_balances
 from tallystick_loadtests.swarm.report_statistics import SwarmReport
-from tallystick_loadtests.swarm.run import SwarmSettings, prepare, read_back, run_swarm
+from tallystick_loadtests.swarm.run import (
+    SwarmSettings,
+    prepare,
+    prepare_ledger,
+    read_back,
+    run_swarm,
+)
 from tallystick_loadtests.work_directory import complaints, working_directory
 
 DEFAULT_NODES = 3
@@ -76,13 +84,38 @@ def run(
 
 @app.command("prepare")
 def prepare_load(
-    cluster: Annotated[Path, typer.Option(help="Directory of a running cluster.")],
-    out: Annotated[Path, typer.Option(help="Directory in which to write the files for Locust.")],
+    profile: Annotated[
+        Path,
+        typer.Option(
+            "--profile", "--cluster", help="The ledger's profile, or a cluster directory."
+        ),
+    ],
+    out: Annotated[Path, typer.Option(help="New directory in which to write Locust's files.")],
+    key: Annotated[
+        Path | None, typer.Option(help="An operator's key. Default: the profile's key.")
+    ] = None,
+    payers: Annotated[int, typer.Option(min=1, max=1_000, help="Number of test principals.")] = 16,
+    accounts: Annotated[
+        int, typer.Option(min=2, max=1_000, help="Number of accounts per principal.")
+    ] = 10,
 ) -> None:
-    """Create test accounts on a running cluster and write a load directory for Locust."""
+    """Add permanent test accounts to a running ledger, and write a load directory for Locust."""
     with complaints("locust"):
-        prepare(ClusterLayout.open(cluster), out)
+        prepare_ledger(profile, key, out, payers=payers, accounts_each=accounts)
+    typer.echo(
+        f"locust: added a test unit, {payers + 1} principals and {payers * accounts:,} accounts to "
+        "the ledger. They and every transfer of the test stay in its log permanently.",
+        err=True,
+    )
     typer.echo(f"{DIRECTORY_VARIABLE}={out}")
+
+
+@app.command()
+def verify(load: Annotated[Path, typer.Argument(help="The load directory.")]) -> None:
+    """Check that the test accounts have exactly the balances that Locust's transfers explain."""
+    with complaints("locust"):
+        count = verify_balances(LoadDirectory.open(load))
+    typer.echo(f"locust: all {count:,} balances match the acknowledged transfers", err=True)
 
 
 _OwnDirectory = Annotated[Path, typer.Option("--dir", help="The cluster's directory.")]

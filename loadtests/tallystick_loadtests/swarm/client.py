@@ -24,6 +24,10 @@ class NotAcceptedError(Exception):
     """A message was rejected, or no leader accepted it in time."""
 
 
+class NoAnswerError(NotAcceptedError):
+    """No leader accepted a message in time, but it may have been committed."""
+
+
 class SwarmClient:
     """Submits messages to the leader, following redirects and retrying failures."""
 
@@ -53,7 +57,7 @@ class SwarmClient:
                     return _accepted(answer)
                 reason, hint = code.name, answer.leader
             if time.perf_counter() > give_up_s:
-                raise NotAcceptedError(reason)
+                raise NoAnswerError(reason)
             if self._leader.address == address:  # no other user has switched nodes yet
                 self._sleep(self._leader.failed(hint))
 

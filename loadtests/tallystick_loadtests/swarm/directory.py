@@ -7,6 +7,7 @@
     DIR/population.json      the payers and their keys
     DIR/told-PID.json        one process's statistics: `Told`
     DIR/acknowledged-PID     SHA-256 of the header of each acknowledged envelope, 32 bytes each
+    DIR/moved-ID.json        what one run of one process paid: `money.Movements`
 
 A Locust worker on another machine needs only a copy of the first three.
 """
@@ -69,7 +70,7 @@ class LoadDirectory:
             content = json.loads((path / _LOAD).read_text())
             population = Population.read(path / _POPULATION)
             ca_pem = (path / _CA).read_bytes()
-        except FileNotFoundError as error:
+        except (FileNotFoundError, NotADirectoryError) as error:
             raise LoadNotPreparedError(
                 f"{error.filename} not found: create the load directory with `python -m "
                 "tallystick_loadtests.swarm prepare`"

@@ -1,8 +1,9 @@
-"""Starts and stops a temporary cluster for a standalone Locust process.
+"""Sets up and checks the ledger of a standalone Locust process.
 
-The cluster is created under the current directory before the first user starts. Afterwards, all
-acknowledged envelopes are checked on a node's disk and the directory is removed. This runs in
-subprocesses, because gevent's patches in Locust break asyncio and gRPC's threads.
+Without a load directory, one is prepared under the current directory before the first user starts,
+either on a given ledger or on a temporary cluster. Afterwards the balances are checked, and for a
+temporary cluster also the envelopes on a node's disk. This runs in subprocesses, because gevent's
+patches in Locust break asyncio and gRPC's threads.
 """
 
 import shutil
@@ -22,37 +23,55 @@ TIMEOUT_S: Final = 180.0
 
 
 @dataclass(frozen=True, slots=True)
-class TemporaryCluster:
-    """A temporary cluster that is managed through subprocesses."""
+class TemporaryLoad:
+    """A temporary load directory, with its own cluster unless a ledger was given."""
 
     directory: Path
     load: LoadDirectory
+    has_cluster: bool
 
     @classmethod
-    def start(cls) -> Self:
-        """Starts and populates a cluster in a new temporary directory.
+    def start(cls, profile: str | None) -> Self:
+        """Creates test accounts on the ledger of `profile`, or on a new cluster if it is None.
 
         Raises:
-            SetupFailedError: The cluster could not be created or populated.
+            SetupFailedError: The cluster or the accounts could not be created.
         """
         directory = Path(tempfile.mkdtemp(prefix="tallystick-locust-", dir=Path.cwd()))
-        code = _command("up", directory)
+        if profile is None:
+            code = _command("up", "--dir", directory)
+        else:
+            code = _command("prepare", "--profile", profile, "--out", directory / LOAD)
         if code:
             shutil.rmtree(directory, ignore_errors=True)
-            raise SetupFailedError("failed to create the cluster for the load test")
-        return cls(directory, LoadDirectory.open(directory / LOAD))
+            raise SetupFailedError("failed to set up the load test")
+        return cls(directory, LoadDirectory.open(directory / LOAD), profile is None)
 
     def finish(self) -> int:
-        """Checks for lost envelopes, removes the cluster and returns the check's exit code.
+        """Runs the checks, removes the directory and returns 1 if a check failed, or else 0.
 
-        The code is 1 if an acknowledged envelope is missing or the check could not run.
+        If the balances on a given ledger are not confirmed, the directory is kept as evidence.
         """
+        code = 1
         try:
-            return _command("check", self.directory)
+            code = verify(self.load)
         finally:
-            shutil.rmtree(self.directory, ignore_errors=True)
+            if self.has_cluster:
+                try:
+                    code = _command("check", "--dir", self.directory) or code
+                finally:
+                    shutil.rmtree(self.directory, ignore_errors=True)
+            elif not code:
+                shutil.rmtree(self.directory, ignore_errors=True)
+        return code
 
 
-def _command(name: str, directory: Path) -> int:
-    command = [sys.executable, "-m", MODULE, name, "--dir", str(directory)]
-    return subprocess.run(command, check=False, timeout=TIMEOUT_S).returncode
+def verify(load: LoadDirectory) -> int:
+    """Checks the balances of a load directory's accounts, and returns the check's exit code."""
+    return _command("verify", load.path)
+
+
+def _command(*arguments: str | Path) -> int:
+    command = [sys.executable, "-m", MODULE, *map(str, arguments)]
+    done = subprocess.run(command, check=False, timeout=TIMEOUT_S, stdout=subprocess.DEVNULL)
+    return done.returncode

@@ -1,7 +1,8 @@
 """Runs Locust against a new cluster and collects its results.
 
 Locust runs in separate processes: either one, or a master and workers. A failed request fails the
-run through Locust's exit code, and so does an acknowledged envelope that is missing from disk.
+run through Locust's exit code, and so does a wrong balance or an acknowledged envelope that is
+missing from disk.
 """
 
 import json
@@ -16,10 +17,15 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from tallystick import Client
+from tallystick.errors import TallystickError
+from tallystick.profile import load_profile
+from tallystick_cluster.funded_principals import plan_population
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.manage import stop_nodes
 from tallystick_loadtests.catch_up import wait_for_all
-from tallystick_loadtests.errors import InvalidRunError
+from tallystick_loadtests.connection import Target
+from tallystick_loadtests.errors import InvalidRunError, SetupFailedError
 from tallystick_loadtests.machine import git_commit
 from tallystick_loadtests.profiles import SHAPES, Profile
 from tallystick_loadtests.progress import Screen
@@ -29,6 +35,7 @@ from tallystick_loadtests.session import READ_NODE, Session
 from tallystick_loadtests.setup import populate, target_of
 from tallystick_loadtests.swarm.directory import DIRECTORY_VARIABLE, LoadDirectory
 from tallystick_loadtests.swarm.local_cluster import LOAD
+from tallystick_loadtests.swarm.money import verify_balances
 from tallystick_loadtests.swarm.report_statistics import (
     BOUND_SHARE,
     SwarmReport,
@@ -111,6 +118,44 @@ def prepare(layout: ClusterLayout, directory: Path) -> LoadDirectory:
     return LoadDirectory.write(directory, target_of(layout), plan.population)
 
 
+def prepare_ledger(
+    profile: Path, key: Path | None, directory: Path, *, payers: int, accounts_each: int
+) -> LoadDirectory:
+    """Creates test accounts on the ledger of a profile, and writes its load directory.
+
+    Raises:
+        SetupFailedError: The profile is unsuitable, or the accounts could not be created.
+    """
+    try:
+        ca_pem = load_profile(profile).trusted()
+        with Client.from_profile(profile, key=key) as client:
+            if ca_pem is None or client.genesis is None:
+                raise SetupFailedError(f"the profile {profile} must set ca and genesis")
+            directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+            if any(directory.iterdir()):
+                raise SetupFailedError(f"{directory} is not empty: choose a new directory")
+            leaders = [each.address for each in client.rules().nodes if each.role == "leader"]
+            plan = plan_population(
+                client.ledger_id,
+                client.signer.key,
+                principal=client.principal,
+                parties=payers,
+                accounts_each=accounts_each,
+            )
+            for envelope in (each for group in plan.groups for each in group):
+                receipt = client.submit(envelope)
+                receipt.require_ok()
+                if receipt.missing_signatures:
+                    raise SetupFailedError("the setup needs the signatures of more operators")
+            endpoints = tuple(dict.fromkeys((*leaders, *client.endpoints)))
+            target = Target(endpoints, ca_pem, client.genesis.encode())
+        return LoadDirectory.write(directory, target, plan.population)
+    except (TallystickError, OSError) as error:
+        raise SetupFailedError(
+            f"failed to create the test accounts, which requires an operator's key: {error}"
+        ) from error
+
+
 def read_back(layout: ClusterLayout, load: Path) -> tuple[int, int]:
     """Stops the cluster and returns the numbers of acknowledged and lost envelopes.
 
@@ -146,6 +191,7 @@ def run_swarm(settings: SwarmSettings, directory: Path, screen: Screen) -> tuple
         with screen.phase("locust, including signing"):
             code = _locust(settings, load.path)
         after = Usage.of(session.layout)
+        verify_balances(load)
         session.stop()
         acknowledged = load.acknowledged()
         session.acknowledged.add_digests(acknowledged)

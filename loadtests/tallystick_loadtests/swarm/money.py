@@ -1,0 +1,95 @@
+"""Checks the balances of a load test's accounts against the transfers that were acknowledged.
+
+Each account starts with `FUNDS`. Every run adds a file with its net payments to the load directory,
+so a directory can be used again as long as no process was killed before it wrote its file.
+"""
+
+import json
+import struct
+import uuid
+from collections import Counter
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Final
+
+from tallystick import Client, SigningKey
+from tallystick.errors import Refused, TallystickError
+from tallystick_cluster.funded_principals import FUNDS
+from tallystick_ledger.limits import ENVELOPE_PREFIX_BYTES
+from tallystick_loadtests.errors import InvalidRunError, WrongMoneyError
+from tallystick_loadtests.swarm.directory import LoadDirectory
+
+# A TRANSFER record's debit account, credit account and amount, which is far below 2**64 here.
+_TRANSFER: Final = struct.Struct("<8x16s16sQ80x")
+_RESEND_DEADLINE_S: Final = 30.0
+
+
+@dataclass(slots=True)
+class Movements:
+    """Each account's net change by acknowledged envelopes, and the envelopes without an outcome."""
+
+    net: Counter[bytes] = field(default_factory=Counter)
+    undecided: set[bytes] = field(default_factory=set)
+    name: str = field(default_factory=lambda: f"moved-{uuid.uuid4().hex}.json")
+
+    def paid(self, envelope: bytes) -> None:
+        self.undecided.discard(envelope)
+        for debit, credit, amount in _TRANSFER.iter_unpack(envelope[ENVELOPE_PREFIX_BYTES:]):
+            self.net[debit] -= amount
+            self.net[credit] += amount
+
+    def write(self, directory: Path) -> None:
+        net = {account.hex(): amount for account, amount in self.net.items()}
+        content = {"net": net, "undecided": [each.hex() for each in self.undecided]}
+        (directory / self.name).write_text(json.dumps(content))
+
+    @classmethod
+    def read(cls, path: Path) -> "Movements":
+        content = json.loads(path.read_text())
+        net = Counter({bytes.fromhex(each): amount for each, amount in content["net"].items()})
+        return cls(net, set(map(bytes.fromhex, content["undecided"])), path.name)
+
+
+def verify_balances(load: LoadDirectory) -> int:
+    """Checks each test account's balance, and returns the number of accounts.
+
+    Envelopes without an outcome are sent again first, which executes each at most once.
+
+    Raises:
+        WrongMoneyError: A balance differs from what the acknowledged transfers explain.
+        InvalidRunError: The ledger could not be read.
+    """
+    target, net, wrong, count = load.target, Counter[bytes](), [], 0
+    try:
+        with Client(target.endpoints, target.genesis, tls=target.ca_pem) as client:
+            for path in load.path.glob("moved-*.json"):
+                movements = Movements.read(path)
+                if movements.undecided:
+                    _decide(client, movements)
+                    movements.write(load.path)
+                net.update(movements.net)
+            for party in load.population.parties:
+                rows = client.accounts.get_many(party.account_ids, signer=SigningKey(party.seed))
+                count += len(rows)
+                for account, row in zip(party.account_ids, rows, strict=True):
+                    found, expected = None if row is None else row.balance, FUNDS + net[account]
+                    if found != expected:
+                        wrong.append(f"account {account.hex()} has {found}, expected {expected}")
+    except TallystickError as error:
+        raise InvalidRunError(f"failed to check the balances of {load.path}: {error}") from error
+    if wrong:
+        raise WrongMoneyError(
+            f"{len(wrong):,} of {count:,} balances differ from the transfers recorded in "
+            f"{load.path}: {wrong[0]}"
+        )
+    return count
+
+
+def _decide(client: Client, movements: Movements) -> None:
+    for envelope in list(movements.undecided):
+        try:
+            if client.submit(envelope, deadline_s=_RESEND_DEADLINE_S).ok:
+                movements.paid(envelope)
+        except Refused:
+            continue
+    movements.undecided.clear()

@@ -1,0 +1,125 @@
+"""Runs Locust against a ledger and a gateway that are already running."""
+
+import json
+import os
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tallystick import Signer, SigningKey
+from tallystick_cluster import testing
+from tallystick_loadtests.errors import WrongMoneyError
+from tallystick_loadtests.swarm import charges
+from tallystick_loadtests.swarm.directory import DIRECTORY_VARIABLE, LoadDirectory
+from tallystick_loadtests.swarm.envelope_pool import single_pool
+from tallystick_loadtests.swarm.money import Movements, verify_balances
+from tallystick_loadtests.swarm.run import prepare_ledger
+
+pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
+
+FILES = Path(__file__).parents[2] / "loadtests"
+
+
+@pytest.fixture(scope="module")
+def ledger(tmp_path_factory: pytest.TempPathFactory) -> Iterator[testing.DevLedger]:
+    with testing.running(tmp_path_factory.mktemp("ledger")) as running:
+        yield running
+
+
+def _locust(
+    directory: Path, file: str, *options: object, **variables: str
+) -> subprocess.CompletedProcess[str]:
+    command = [sys.executable, "-m", "locust", "-f", FILES / file, "--headless", "--only-summary"]
+    return subprocess.run(
+        [*map(str, (*command, "-u", 3, "-r", 3, "-t", "1s", *options))],
+        check=False,
+        cwd=directory,
+        env=os.environ | variables,
+        capture_output=True,
+        text=True,
+        timeout=150,
+    )
+
+
+def test_the_host_is_a_profile_and_the_rate_excludes_signing(
+    ledger: testing.DevLedger, tmp_path: Path
+) -> None:
+    home = ledger.directory
+    with ledger.client() as client:
+        before = client.status().next_sequence
+        profile = tmp_path / "tallystick.toml"
+        profile.write_text(
+            f'endpoints = {json.dumps(client.endpoints)}\nca = "{home}/ca.pem"\n'
+            f'genesis = "{home}/genesis.bin"\nkey = "{home}/keys/operator.key"\n'
+        )
+        # This listener runs after the one that signs.
+        (tmp_path / "clock.py").write_text(
+            "import locust\n"
+            "@locust.events.test_start.add_listener\n"
+            "def note(environment, **_):\n"
+            "    print(environment.stats.total.start_time >= environment.load.started_at)\n"
+        )
+        files = f"locustfile.py,{tmp_path}/clock.py"
+        options = ("-H", profile, "--singles", 1_000, "--bulks", 2)
+        done = _locust(tmp_path, files, *options)
+        assert done.returncode == 0, done.stderr
+        assert done.stdout.splitlines()[0] == "True"
+        assert "all 160 balances match" in done.stderr
+        assert client.status().next_sequence > before + 8_190
+    assert not list(tmp_path.glob("tallystick-locust-*"))
+
+
+def test_a_host_that_is_an_address_is_refused(tmp_path: Path) -> None:
+    done = _locust(tmp_path, "locustfile.py", "-H", "127.0.0.1:7401")
+    assert (done.returncode, list(tmp_path.iterdir())) == (1, [])
+    assert "invalid -H 127.0.0.1:7401: expected the path of a profile" in done.stderr
+
+
+def test_a_payment_that_no_user_made_fails_the_run(
+    ledger: testing.DevLedger, tmp_path: Path
+) -> None:
+    load = prepare_ledger(ledger.directory, None, tmp_path / "load", payers=1, accounts_each=3)
+    pool = single_pool(load.population)
+    sent, unsent = pool.take(), pool.take()
+    (party,) = load.population.parties
+    with ledger.client() as client:
+        client.submit(sent)
+        Movements(undecided={sent, unsent}).write(load.path)
+        assert verify_balances(load) == verify_balances(LoadDirectory.open(load.path)) == 3
+        signer = Signer(SigningKey(party.seed), party.principal)
+        client.payments.transfer(*party.account_ids[:2], 1, signer=signer)
+    options = ("--singles", 100, "--bulks", 0, "--bulk-users", 0, "TransferUser")
+    done = _locust(tmp_path, "locustfile.py", *options, **{DIRECTORY_VARIABLE: str(load.path)})
+    assert done.returncode == 1
+    assert "2 of 3 balances differ" in done.stderr
+
+
+def test_paid_streams_are_checked_against_the_ledger(
+    ledger: testing.DevLedger, tmp_path: Path
+) -> None:
+    options = ("-H", ledger.base_url, "--model", ledger.model, "--account", "acme.USD")
+    options += ("--ledger", ledger.directory, "--key", "acme")
+    with ledger.client() as client:
+        since, before = charges.begin(client, "acme.USD"), client.accounts.balance("acme.USD")
+        done = _locust(tmp_path, "gateway_locustfile.py", *options, LOCUST_API_KEY=ledger.api_key)
+        assert done.returncode == 0, done.stderr
+        spent = before - client.accounts.balance("acme.USD")
+        assert spent > 0
+        assert f"The run cost {client.write_amount(spent, 'USD')}" in done.stderr
+        assert "first token" in done.stderr
+        assert ledger.api_key not in done.stdout + done.stderr
+
+        with pytest.raises(WrongMoneyError, match="charges belong to no call of this run"):
+            charges.check(client, "acme.USD", since, charges.Calls())
+        hold = next(it.origin for each in client.history("acme.USD") for it in each.effects)
+        with pytest.raises(WrongMoneyError, match=f"hold {hold.hex()} was charged"):
+            charges.check(client, "acme.USD", since, charges.Calls({hold.hex(): "1 USD"}, 10**6))
+
+    # The gateway reports costs that this other account never paid.
+    options += ("--account", "shop.USD", "--key", "shop")
+    done = _locust(tmp_path, "gateway_locustfile.py", *options, LOCUST_API_KEY=ledger.api_key)
+    assert done.returncode == 1
+    assert "the money is wrong" in done.stderr
