@@ -60,6 +60,7 @@ _NAMES: Final = {
     "tallystick.reading.price_comparison": "ListedCard Listing Offer RegisteredName",
     "tallystick.reading.netting_state": "NettingState",
     "tallystick.resources.price_lists": "PublishedCard",
+    "tallystick.reading.node_health": "HealthDetails NodeHealth",
     "tallystick.reading.node_status": "NodeStatus",
     "tallystick.resources.principals": "Customer",
     "tallystick.prices.adapters": "Reading read_usage",

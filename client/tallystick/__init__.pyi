@@ -140,6 +140,8 @@ from tallystick.reading.history import HistoryRecord as HistoryRecord
 from tallystick.reading.history import Outcome as Outcome
 from tallystick.reading.history import RecordPage as RecordPage
 from tallystick.reading.netting_state import NettingState as NettingState
+from tallystick.reading.node_health import HealthDetails as HealthDetails
+from tallystick.reading.node_health import NodeHealth as NodeHealth
 from tallystick.reading.node_status import NodeStatus as NodeStatus
 from tallystick.reading.price_comparison import ListedCard as ListedCard
 from tallystick.reading.price_comparison import Listing as Listing

@@ -25,6 +25,7 @@ from tallystick.cross_ledger.bridges import Bridges
 from tallystick.errors import OutcomeUnknown, TallystickError
 from tallystick.keys.keyfile import Signer
 from tallystick.old_names import AsyncOldNames
+from tallystick.reading.node_health import NodeHealth, decode_health
 from tallystick.reading.node_status import NodeStatus
 from tallystick.reading.read_requests import EnvelopeInfo, envelope_request
 from tallystick.resources.accounts import Accounts
@@ -53,10 +54,11 @@ from tallystick.resources.units import Units
 from tallystick.resources.zones import Zones
 from tallystick.results import Receipt
 from tallystick.transport.bulk_submit_stream import SubmitStream
+from tallystick.transport.nodes import GET_HEALTH
 from tallystick_ledger.ids import EnvelopeId, PrincipalId, SequenceNumber
 from tallystick_ledger.records import Record
 from tallystick_ledger.signing.keys import SigningKey
-from tallystick_proto.v1 import ledger_pb2
+from tallystick_proto.v1 import ledger_pb2, monitoring_pb2
 
 
 class AsyncClient(AsyncOldNames):
@@ -350,3 +352,29 @@ class AsyncClient(AsyncOldNames):
         if endpoint is None:
             await self._connection.witnesses.note_time(status.log_time_ns)
         return status
+
+    async def health(
+        self,
+        endpoint: str,
+        *,
+        with_details: bool = False,
+        signer: Signer | SigningKey | None = None,
+        deadline_s: float | None = None,
+    ) -> NodeHealth:
+        """Returns whether a node is ready, which means that it votes and is up to date.
+
+        Args:
+            endpoint: The node to query, from `client.endpoints`.
+            with_details: Whether to include its alarms, disk space, certificates and last backup.
+            signer: An OPERATE or AUDIT key, for the details. Defaults to the client's key.
+            deadline_s: Timeout in seconds. A node without a quorum can take three to respond.
+
+        Raises:
+            ProtocolError: The node's release does not support the request.
+            ConnectionFailed, AccessDenied: The request failed.
+        """
+        request = monitoring_pb2.GetHealthRequest(with_details=with_details)
+        key = self._connection.signers.key_to_read(signer) if with_details else None
+        within_s, reader = self._connection.within_s(deadline_s), self._connection.reader
+        response = await reader.ask_once(endpoint, GET_HEALTH, request, key, within_s, patient=True)
+        return decode_health(response)

@@ -218,6 +218,7 @@ class BlockingProofs(Blocking[Proofs]):
     members = waits(Proofs.members)
     notes = iterates(Proofs.notes)
     blocks = waits(Proofs.blocks)
+    report_backup = waits(Proofs.report_backup)
 
 
 class BlockingTrail(Blocking[Trail]):

@@ -36,6 +36,7 @@ class Client(BlockingOldNames, Blocking[AsyncClient]):
     resolve = waits(AsyncClient.resolve)
     get_envelope = waits(AsyncClient.get_envelope)
     status = waits(AsyncClient.status)
+    health = waits(AsyncClient.health)
 
     def stream(self) -> "BlockingStream":
         """Returns a context manager for bulk submission. See `AsyncClient.stream`."""

@@ -9,6 +9,8 @@ from typing import Final
 
 from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram
 
+from tallystick import ReturnReason
+
 _PREFIX: Final = "tallystick_bridge_"
 GAUGES: Final = {
     "open": "1 if the route is making offers, else 0",
@@ -20,6 +22,7 @@ GAUGES: Final = {
     "refunds_waiting": "Number of refunds not yet forwarded to payers",
 }
 ALARMS: Final = ("paid_not_captured", "expired", "too_many_returns")
+OUTCOMES: Final = ("paid", "refunded", *(reason.name.lower() for reason in ReturnReason))
 
 
 class Metrics:
@@ -51,10 +54,13 @@ class Metrics:
 
 class RouteMetrics:
     def __init__(self, metrics: Metrics, route: str) -> None:
-        """Initializes the alarm counters to zero, so the first alarm shows as an increase."""
+        """Initializes the counters to zero, so that the first event shows as an increase."""
         self._all, self._route = metrics, route
         for kind in ALARMS:
             metrics.alarms.labels(route, kind)
+        for outcome in OUTCOMES:
+            metrics.payments.labels(route, outcome)
+        metrics.arrival.labels(route)
 
     def watch(self, name: str, read: Callable[[], float]) -> None:
         """Makes a gauge report the result of `read` on each scrape."""

@@ -2,6 +2,7 @@
 
 import logging
 from collections.abc import Callable, Iterable
+from http import HTTPStatus
 from typing import Final
 
 from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram, start_http_server
@@ -13,7 +14,9 @@ from tallystick_gateway.errors import ConfigurationError
 
 _LOG: Final = logging.getLogger("tallystick.gateway")
 _DIRECTIONS: Final = {Group.INPUT_TOKENS: "input", Group.OUTPUT_TOKENS: "output"}
-_STATUSES: Final = (200, 400, 401, 402, 404, 408, 413, 429, 500, 502, 503, 504)
+# A model server's client errors are passed on. Nonstandard ones are counted as 400.
+_CLIENT_ERRORS: Final = (status.value for status in HTTPStatus if 400 <= status < 500)
+_STATUSES: Final = (200, *_CLIENT_ERRORS, 500, 502, 503, 504, 529)
 
 
 class Metrics:
@@ -52,7 +55,7 @@ class Metrics:
         Gauge(f"tallystick_gateway_{name}", description, registry=self.registry).set_function(read)
 
     def responded(self, status: int) -> None:
-        self._responses.labels(status).inc()
+        self._responses.labels(status if status in _STATUSES else status // 100 * 100).inc()
 
     def charged(self, model: str, used: Used, loss: int) -> None:
         for meter, count in used.usage:

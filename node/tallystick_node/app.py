@@ -13,7 +13,7 @@ from dataclasses import asdict
 from functools import partial
 
 import structlog
-from grpc_health.v1 import health, health_pb2, health_pb2_grpc
+from grpc_health.v1 import health, health_pb2_grpc
 from tallystick_core import Applied, Kernel, KernelStatus
 
 from tallystick_ledger import rules
@@ -30,12 +30,14 @@ from tallystick_node.clients.authentication import Authenticator
 from tallystick_node.clients.certificates_service import CertificatesService
 from tallystick_node.clients.direct_connections import DirectConnections
 from tallystick_node.clients.grpc_server import client_server
+from tallystick_node.clients.health import Health, LastBackup
 from tallystick_node.clients.history_service import HistoryService
 from tallystick_node.clients.ledger_service import LedgerService
 from tallystick_node.clients.log_service import LogService
 from tallystick_node.clients.lost_nodes import LostNodes
 from tallystick_node.clients.market_service import MarketService
 from tallystick_node.clients.membership_service import MembershipService
+from tallystick_node.clients.monitoring_service import MonitoringService
 from tallystick_node.clients.operator_service import OperatorService
 from tallystick_node.clients.proofs_service import ProofService
 from tallystick_node.clients.reflection import offer_reflection
@@ -56,7 +58,6 @@ from tallystick_node.limits import (
 from tallystick_node.metrics import NodeMetrics, serve_metrics
 from tallystick_node.peers.certificate_updates import CertificateUpdates
 from tallystick_node.peers.certificates import (
-    seconds_left,
     server_credentials,
     trusted_authorities,
     watch_certificate,
@@ -355,10 +356,14 @@ class Node:
             "index",
             lambda: self.history.unwritten_records,
         )
-        self.metrics.watch(
-            "certificate_seconds_left",
-            "Seconds until the node's TLS certificate expires",
-            lambda: seconds_left(self.identity),
+        self.health = Health(
+            self.identity,
+            self.replica,
+            self.reads,
+            self.store.room,
+            last_backup=LastBackup(self.config.directory, self._machine.clock_ns),
+            membership=lambda: self.membership,
+            metrics=self.metrics,
         )
         self.proofs = Proofs(
             identity=self.identity, store=self.store, monotonic_s=self._machine.monotonic_s
@@ -389,7 +394,7 @@ class Node:
 
     async def _serve(self) -> None:
         """Starts the client gRPC server, the direct TLS listener and the metrics server."""
-        self.server = client_server(self.connections)
+        self.server = client_server(self.connections, self.metrics.count_refusal)
         self.links = DirectConnections(self.identity, self.pipeline)
         self.authenticator = Authenticator(
             ledger_id=LedgerId(self.identity.ledger_id),
@@ -436,12 +441,11 @@ class Node:
                 lost_nodes=self.lost_nodes,
             ),
             LogService(*common, store=self.store, lookups=self.lookups),
+            MonitoringService(*common, health=self.health),
         )
         self.server.add_generic_rpc_handlers(tuple(each.handler() for each in services))
-        self.health = health.aio.HealthServicer()
         health_pb2_grpc.add_HealthServicer_to_server(self.health, self.server)
-        for name in ("", wire.SERVICE):
-            await self.health.set(name, health_pb2.HealthCheckResponse.SERVING)
+        await self.health.start()
         if self.config.reflection:
             offer_reflection(self.server)
         credentials = server_credentials(self.identity, require_client_auth=False)
@@ -456,13 +460,15 @@ class Node:
                 raise AddressTakenError("listen_links", self.config.links_address) from error
         await self.server.start()
         if self.config.listen_metrics is not None:
-            serve_metrics(self.metrics, self.config.listen_metrics)
+            serve_metrics(self.metrics, self.config.listen_metrics, self.health.check_from_thread)
+            self.health.keep_checking()
 
     async def stop(self) -> None:
         """Shuts down gracefully: finishes accepted requests, then writes a snapshot."""
         if self.stopped.is_set():
             return
         log.info("stopping")
+        self.health.stop()
         # Transfer leadership first: draining open calls is slow, and would stall all writes.
         await self.replica.hand_over()
         await announce_stop(self.health)

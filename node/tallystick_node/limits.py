@@ -142,6 +142,8 @@ GATHERED_BYTES: Final = 16 * 1024
 RELUCTANT_S: Final = 5.0
 # Raise an alarm if log time is further ahead of the clocks than this.
 LOG_TIME_AHEAD_NS: Final = 5_000_000_000
+# How long an alarm is shown by `tallystick status`, as by the Prometheus rule.
+RECENT_ALARM_S: Final = 600.0
 # The repeat interval for alarms about ongoing conditions.
 LASTING_ALARM_S: Final = 60.0
 
@@ -384,6 +386,9 @@ DIGEST_PAUSES: Final = 4
 DIGEST_VALID_S: Final = 60.0  # for callers that accept a cached digest
 # How long a read waits for a quorum and for this node to catch up.
 READ_TIMEOUT_S: Final = 5.0
+# The timeout of a readiness check, below that of `tallystick status`, and the pause between checks.
+READY_TIMEOUT_S: Final = 3.0
+READY_CHECK_S: Final = 1.0
 # How long a stopping node waits for calls in progress.
 STOP_GRACE_S: Final = 1.0
 

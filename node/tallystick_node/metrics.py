@@ -8,11 +8,13 @@ import errno
 import math
 import socket
 from bisect import bisect_left
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from itertools import accumulate
 from typing import Final
+from wsgiref.types import StartResponse, WSGIEnvironment
 
-from prometheus_client import CollectorRegistry, Counter, Gauge, start_http_server
+import grpc
+from prometheus_client import CollectorRegistry, Counter, Gauge, make_wsgi_app, start_http_server
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily
 from prometheus_client.registry import Collector
 from prometheus_client.utils import floatToGoString
@@ -195,16 +197,30 @@ class NodeMetrics:
         self.registry = CollectorRegistry()
         self.write_path = WritePathMetrics(self.registry)
         self.replica = ReplicaMetrics(self.registry)
+        refused = Counter(
+            "tallystick_refused_calls",
+            "Number of client calls that the node ended with an error, by gRPC status",
+            ["code"],
+            registry=self.registry,
+        )
+        errors = (code for code in grpc.StatusCode if code is not grpc.StatusCode.OK)
+        self._refused = {code.name: refused.labels(code.name) for code in errors}
+
+    def count_refusal(self, code: grpc.StatusCode) -> None:
+        self._refused[code.name].inc()
 
     def watch(self, name: str, text: str, read: Callable[[], float]) -> None:
         """Registers a gauge whose value is computed by `read` at each scrape."""
         Gauge(f"tallystick_{name}", text, registry=self.registry).set_function(read)
 
 
-def serve_metrics(metrics: NodeMetrics, address: str) -> Callable[[], None]:
+def serve_metrics(
+    metrics: NodeMetrics, address: str, not_ready: Callable[[], str]
+) -> Callable[[], None]:
     """Starts the Prometheus HTTP endpoint and returns a function that stops it.
 
-    `address` is HOST:PORT, with IPv6 hosts in brackets.
+    `address` is HOST:PORT, with IPv6 hosts in brackets. `GET /ready` calls `not_ready` on the
+    request's thread, and responds with 503 if it returns a reason.
 
     Raises:
         AddressTakenError: The address is in use or is not local.
@@ -222,6 +238,19 @@ def serve_metrics(metrics: NodeMetrics, address: str) -> Callable[[], None]:
         raise StartRefusedError(
             f"cannot listen on {address} (listen_metrics): {error.strerror}"
         ) from error
+
+    scrape = make_wsgi_app(metrics.registry)
+
+    def route(request: WSGIEnvironment, start_response: StartResponse) -> Iterable[bytes]:
+        if request["PATH_INFO"].rstrip("/") != "/ready":
+            body: Iterable[bytes] = scrape(request, start_response)
+            return body
+        reason = not_ready()
+        status = "503 Service Unavailable" if reason else "200 OK"
+        start_response(status, [("Content-Type", "text/plain; charset=utf-8")])
+        return [f"not ready: {reason}\n".encode() if reason else b"ready\n"]
+
+    server.set_app(route)
 
     def stop() -> None:
         server.shutdown()

@@ -13,6 +13,7 @@ from tests.gateway.test_refusals import leave_only
 from tallystick import LimitOf, Meter, Scope, Signer, SigningKey
 from tallystick_gateway import Gateway, Payer, limits
 from tallystick_gateway.billing.hold_journal import Journal
+from tallystick_gateway.metrics import Metrics
 
 SECRET = "upstream-0123456789abcdef"
 AT_END = {"running_usage": False}
@@ -201,7 +202,34 @@ async def test_health_reports_dead_upstreams(place):
     ):
         async with Gateway(settings) as gateway:
             reply = await place.post(gateway, "/health", None)
+            ready = await place.post(gateway, "/ready", None)
         assert (reply.status, reply.json["upstreams"]) == expected
+        assert (ready.status, ready.json["upstreams"]) == expected
+
+
+async def test_an_idle_gateway_is_not_ready_without_the_ledger(place, monkeypatch):
+    monkeypatch.setattr(limits, "PROBE_EVERY_S", 0)
+    async with Gateway(place.settings()) as gateway:
+        reply = await place.post(gateway, "/ready", None)
+        assert reply.status == 200
+        assert reply.json == {"ledger": "ok", "journal": "ok", "upstreams": "ok"}
+        monkeypatch.setattr(limits, "PROBE_DEADLINE_S", 0.1)
+        await place.market.cluster.nodes[0].stop()
+        reply = await place.post(gateway, "/ready", None)
+        assert (reply.status, reply.json["ledger"]) == (503, "away")
+
+
+def test_every_status_is_counted_from_zero():
+    metrics = Metrics()
+
+    def counts():
+        samples = (each for family in metrics.registry.collect() for each in family.samples)
+        return {it.labels["status"]: it.value for it in samples if "answers_total" in it.name}
+
+    before = counts()
+    for status in (405, 422, 499, 529):
+        metrics.responded(status)
+    assert counts() == before | {"405": 1, "422": 1, "400": 1, "529": 1}
 
 
 async def test_a_lagging_event_loop_is_reported_as_overload(place, monkeypatch):

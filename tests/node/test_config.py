@@ -6,6 +6,7 @@ import resource
 import sys
 from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from grpc import aio
@@ -324,12 +325,12 @@ def test_metrics_are_served_where_the_setting_says(
 ) -> None:
     asked = []
 
-    def start(port: int, addr: str, **_: object) -> tuple[None, None]:
+    def start(port: int, addr: str, **_: object) -> tuple[object, None]:
         asked.append((addr, port))
-        return None, None
+        return SimpleNamespace(set_app=lambda _: None), None
 
     monkeypatch.setattr(metrics, "start_http_server", start)
-    metrics.serve_metrics(metrics.NodeMetrics(), address)
+    metrics.serve_metrics(metrics.NodeMetrics(), address, str)
     assert asked == [(host, 7601)]
 
 
@@ -345,7 +346,7 @@ def test_a_port_that_cannot_be_opened_is_explained(
 
     monkeypatch.setattr(metrics, "start_http_server", start)
     with pytest.raises(StartRefusedError, match=rf"127\.0\.0\.1:7601 \(listen_metrics\): {said}"):
-        metrics.serve_metrics(metrics.NodeMetrics(), "127.0.0.1:7601")
+        metrics.serve_metrics(metrics.NodeMetrics(), "127.0.0.1:7601", str)
 
 
 def test_an_entry_overrides_the_ledger_unless_it_may_be_outdated(tmp_path: Path) -> None:

@@ -28,6 +28,7 @@ from tallystick.transport.nodes import (
     GET_CHECKPOINT,
     GET_MEMBERS,
     GET_RECEIPT,
+    REPORT_BACKUP,
 )
 from tallystick_ledger.errors import ProofError
 from tallystick_ledger.genesis import Genesis
@@ -41,7 +42,7 @@ from tallystick_ledger.proofs.checkpoints import Checkpoint
 from tallystick_ledger.proofs.receipts import SignedReceipt
 from tallystick_ledger.proofs.signed_notes import Note
 from tallystick_ledger.signing.keys import SigningKey
-from tallystick_proto.v1 import ledger_pb2
+from tallystick_proto.v1 import ledger_pb2, monitoring_pb2
 
 _ALL_STEPS: Final = (1 << 32) - 1
 
@@ -265,6 +266,31 @@ class Proofs(Resource):
         else:
             answer = await reader.ask_node(endpoint, GET_BLOCKS, request, within_s, key)
         return [(each.block, each.applied) for each in answer.blocks]
+
+    async def report_backup(
+        self, *, signer: Signer | SigningKey | None = None, deadline_s: float = 5.0
+    ) -> int:
+        """Tells all nodes that a backup has just been completed, so that they can report its age.
+
+        Nothing is added to the ledger. Nodes that fail or do not support reports are skipped.
+
+        Args:
+            signer: An AUDIT key that signs the requests.
+            deadline_s: Timeout in seconds.
+
+        Returns:
+            The number of endpoints that recorded the backup.
+        """
+
+        async def report(address: str) -> bool:
+            with suppress(TallystickError):
+                key = self._connection.signers.key_to_read(signer)
+                request, reader = monitoring_pb2.ReportBackupRequest(), self._connection.reader
+                await reader.ask_once(address, REPORT_BACKUP, request, key, deadline_s)
+                return True
+            return False
+
+        return sum(await asyncio.gather(*map(report, self._connection.pool.addresses)))
 
     async def _explain(
         self,

@@ -45,7 +45,7 @@ from tallystick.transport.persistent_stream import PersistentStream, StreamUnava
 from tallystick.transport.tls_failures import TlsFailure, tls_failure
 from tallystick_ledger.signing.read_token import METADATA_KEY
 from tallystick_proto.transport import wire
-from tallystick_proto.v1 import ledger_pb2
+from tallystick_proto.v1 import ledger_pb2, monitoring_pb2
 
 Answer = TypeVar("Answer")
 _Message = TypeVar("_Message", bound=Message)
@@ -61,10 +61,10 @@ class ReadMethod(Generic[Answer]):
     decode: Callable[[bytes], Answer]
 
 
-def _read_method(answer: type[_Message]) -> ReadMethod[_Message]:
+def _read_method(answer: type[_Message], service: str = wire.SERVICE) -> ReadMethod[_Message]:
     """Returns the read RPC that has a given response type, such as `GetRowsResponse`."""
     name = answer.DESCRIPTOR.name.removesuffix("Response")
-    return ReadMethod(f"/{wire.SERVICE}/{name}", answer.FromString)
+    return ReadMethod(f"/{service}/{name}", answer.FromString)
 
 
 GET_ROWS: Final = _read_method(ledger_pb2.GetRowsResponse)
@@ -95,6 +95,9 @@ NAME_LOST: Final = _read_method(ledger_pb2.NameLostResponse)
 GET_BLOCKS: Final = _read_method(ledger_pb2.GetBlocksResponse)
 LIST_READS: Final = _read_method(ledger_pb2.ListReadsResponse)
 WATCH: Final = _read_method(ledger_pb2.WatchResponse)
+_MONITORING: Final = "tallystick.v1.Monitoring"
+GET_HEALTH: Final = _read_method(monitoring_pb2.GetHealthResponse, _MONITORING)
+REPORT_BACKUP: Final = _read_method(monitoring_pb2.ReportBackupResponse, _MONITORING)
 
 
 def _read_metadata(token: bytes | None) -> tuple[tuple[str, bytes], ...] | None:

@@ -112,6 +112,7 @@ class Application:
         self._counts = RateLimit(limits.MAX_COUNTS_PER_MINUTE)
         self._calls: dict[asyncio.Task[None], _Exchange] = {}
         self._is_stopping = False
+        self._ledger = status.LedgerProbe(service.holds.client)
         self._with_cors = CORSMiddleware(  # there are no cookies, so even any origin is safe
             self._handle,
             allow_origins=settings.cors_origins,
@@ -160,8 +161,10 @@ class Application:
     def _endpoint(self, method: str, path: str) -> Callable[[_Exchange], Awaitable[None]]:
         if path in _CALLS or path == _COUNT_TOKENS:
             allowed, endpoint = ["POST"], self._call if path in _CALLS else self._count_tokens
-        elif path in {_MODELS, "/health"} or path.startswith(f"{_MODELS}/"):
-            allowed, endpoint = ["GET", "HEAD"], self._health if path == "/health" else self._models
+        elif path in {"/health", "/ready"}:
+            allowed, endpoint = ["GET", "HEAD"], self._health if path == "/health" else self._ready
+        elif path == _MODELS or path.startswith(f"{_MODELS}/"):
+            allowed, endpoint = ["GET", "HEAD"], self._models
         else:
             paths = ", ".join([*_CALLS, _MODELS])
             raise ApiError(404, "unknown_url", f"Unknown path {path[:100]!r}. Expected {paths}.")
@@ -286,6 +289,10 @@ class Application:
         code, body = await status.health(
             self._service, self._upstreams, is_overloaded=self.is_overloaded
         )
+        await exchange.responder.json(code, dumps(body))
+
+    async def _ready(self, exchange: _Exchange) -> None:
+        code, body = await status.ready(self._service, self._upstreams, self._ledger)
         await exchange.responder.json(code, dumps(body))
 
 

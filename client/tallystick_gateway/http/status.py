@@ -1,9 +1,12 @@
-"""The bodies of `/v1/models` and `/health`."""
+"""The bodies of `/v1/models`, `/health` and `/ready`."""
 
+import asyncio
 from dataclasses import dataclass
 from decimal import Decimal
 
-from tallystick import Meter
+from tallystick import AsyncClient, Meter
+from tallystick.errors import TallystickError
+from tallystick_gateway import limits
 from tallystick_gateway.apis.base import model_not_found
 from tallystick_gateway.json_codec import Json
 from tallystick_gateway.service import Caller, Service
@@ -90,3 +93,39 @@ async def health(
         "upstreams": "down" if down == len(servers) else "degraded" if down else "ok",
     }
     return 200 if {*body.values()} <= {"ok", "degraded"} else 503, body
+
+
+class LedgerProbe:
+    """Checks that the ledger has a quorum. Callers share each check, because `/ready` is public."""
+
+    def __init__(self, client: AsyncClient) -> None:
+        self._client = client
+        self._check: asyncio.Task[bool] | None = None
+        self._valid_until_s = 0.0
+
+    async def has_quorum(self) -> bool:
+        now_s = asyncio.get_running_loop().time()
+        if self._check is None or (self._check.done() and now_s >= self._valid_until_s):
+            self._check = asyncio.create_task(self._ask())
+            self._valid_until_s = now_s + limits.PROBE_EVERY_S
+        return await asyncio.shield(self._check)
+
+    async def _ask(self) -> bool:
+        try:
+            await self._client.status(linearizable=True, deadline_s=limits.PROBE_DEADLINE_S)
+        except TallystickError:
+            return False
+        return True
+
+
+async def ready(service: Service, upstreams: Upstreams, ledger: LedgerProbe) -> tuple[int, Json]:
+    """Returns the HTTP status and body for `/ready`.
+
+    Unlike `health`, this asks the ledger, so it notices an outage without any calls. It ignores
+    overload, because taking a busy gateway out of rotation would overload the others.
+    """
+    has_quorum, (code, body) = await asyncio.gather(
+        ledger.has_quorum(), health(service, upstreams, is_overloaded=False)
+    )
+    del body["load"]
+    return (code, body) if has_quorum else (503, body | {"ledger": "away"})

@@ -107,6 +107,7 @@ def backup(
         except (NodeError, OSError, TallystickError) as error:
             why = error.details if isinstance(error, TallystickError) else f"{reason_of(error)}."
             raise CommandFailed(f"{_whole(found)}, but could not be extended: {why}") from error
+        opened.client.proofs.report_backup()
     for complaint in complaints:
         typer.echo(f"tallystick: switched to another node: {complaint}", err=True)
     options.print(_report(found, found.contents.tree.size - before.tree.size))

@@ -51,6 +51,7 @@ from tallystick_ledger.state_rows.read_permissions import READERS
 from tallystick_node.errors import DeniedError, UnauthenticatedError
 
 _LEDGER: Final = "/tallystick.v1.Ledger/"
+_MONITORING: Final = "/tallystick.v1.Monitoring/"
 _PEER: Final = "/tallystick.v1.Peer/"
 _HEALTH: Final = "/grpc.health.v1.Health/"
 _REFLECTION: Final = "/grpc.reflection.v1alpha.ServerReflection/"
@@ -111,6 +112,8 @@ RULES: Final[dict[str, Rule]] = {
     ),
     _LEDGER + "NameLost": Rule("anybody; authorized by the signatures in the request", Token.NONE),
     _LEDGER + "GetBlocks": Rule("AUDIT", Token.REQUIRED),
+    _MONITORING + "GetHealth": Rule("anybody; with details: OPERATE, AUDIT", Token.ON_DEMAND),
+    _MONITORING + "ReportBackup": Rule("AUDIT"),
     _PEER + "Bulk": _PINNED_PEERS,
     _PEER + "Control": _PINNED_PEERS,
     _PEER + "Entry": _PINNED_PEERS,

@@ -52,19 +52,23 @@ Handler: TypeAlias = "grpc.RpcMethodHandler[Any, Any]"
 Context: TypeAlias = "aio.ServicerContext[Any, Any]"
 Work = Callable[..., Any]
 """An RPC handler, which returns an awaitable or an async generator."""
+OnRefused: TypeAlias = Callable[[grpc.StatusCode], None]
+"""Called with the status of each call that the node ends with an error or turns away."""
 
 PUSHBACK_KEY: Final = "grpc-retry-pushback-ms"
 _CONNECTIONS_OPTION: Final = "grpc.max_allowed_incoming_connections"
 
 
-def client_server(connections: ConnectionTable) -> aio.Server:
+def client_server(
+    connections: ConnectionTable, on_refused: OnRefused = lambda _: None
+) -> aio.Server:
     """Creates the client-facing gRPC server, with call and connection limits.
 
     `connections` is shared with the pipeline, which reports invalid signatures to it.
     """
     options = dict(CLIENT_SERVER_OPTIONS) | {_CONNECTIONS_OPTION: client_connections()}
     return aio.server(
-        interceptors=(CallLimits(connections),),
+        interceptors=(CallLimits(connections, on_refused),),
         options=tuple(options.items()),
         maximum_concurrent_rpcs=MAX_CONCURRENT_CALLS,
     )
@@ -73,7 +77,8 @@ def client_server(connections: ConnectionTable) -> aio.Server:
 class CallLimits(aio.ServerInterceptor):
     """An interceptor that enforces per-connection call limits and I/O timeouts."""
 
-    def __init__(self, connections: ConnectionTable) -> None:
+    def __init__(self, connections: ConnectionTable, on_refused: OnRefused) -> None:
+        self._on_refused = on_refused
         self._connections = connections
         self._turned_away = 0
         self._wrapped_handlers: dict[str, Handler] = {}
@@ -111,6 +116,7 @@ class CallLimits(aio.ServerInterceptor):
         async def run(requests: object, context: Context) -> Any:  # noqa: ANN401 - the handler's
             connection = context.peer()
             if not self._connections.enter(connection):
+                self._on_refused(grpc.StatusCode.RESOURCE_EXHAUSTED)
                 return await self._turn_away(context, decode if answers else None)
             try:
                 await self._hold_up(connection, context)
@@ -120,7 +126,11 @@ class CallLimits(aio.ServerInterceptor):
                     return await outcome
                 async for response in outcome:
                     await write(context, response)
+            except aio.AbortError:
+                self._on_refused(context.code())
+                raise
             except (WireError, DecodeError) as error:
+                self._on_refused(grpc.StatusCode.INVALID_ARGUMENT)
                 await context.abort(grpc.StatusCode.INVALID_ARGUMENT, f"malformed request: {error}")
             finally:
                 self._connections.leave(connection)

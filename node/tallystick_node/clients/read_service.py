@@ -2,9 +2,11 @@
 
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any, Final, TypeAlias, TypeVar
+from typing import Any, ClassVar, TypeAlias, TypeVar
 
 import grpc
+from google.protobuf.descriptor import ServiceDescriptor
+from google.protobuf.message_factory import GetMessageClass
 from tallystick_core import Kernel
 
 from tallystick_ledger.limits import ID_BYTES
@@ -19,18 +21,17 @@ from tallystick_node.clients.authentication import (
 from tallystick_node.errors import NodeError, NoQuorumError, NotLeaderError
 from tallystick_node.limits import READ_TIMEOUT_S
 from tallystick_node.reading.reads import FoundEnvelope, Reads, ReadTimeoutError
-from tallystick_proto.transport import wire
 from tallystick_proto.v1 import ledger_pb2 as pb
 
 Answer = TypeVar("Answer")
 Work: TypeAlias = Callable[..., Any]
 
-_RPCS: Final = pb.DESCRIPTOR.services_by_name["Ledger"].methods_by_name
-
 
 @dataclass(frozen=True)
 class ReadService:
     """Base class for a group of authenticated read RPCs."""
+
+    SERVICE: ClassVar[ServiceDescriptor] = pb.DESCRIPTOR.services_by_name["Ledger"]
 
     reads: Reads
     authenticator: Authenticator
@@ -44,13 +45,14 @@ class ReadService:
         """Returns the service's gRPC method handlers, wrapped with authentication."""
         found = {}
         for name, work in self.methods().items():
-            rpc, authenticator = _RPCS[name], self.authenticator
+            rpc, authenticator = self.SERVICE.methods_by_name[name], self.authenticator
             wrap = authenticator.unary_stream if rpc.server_streaming else authenticator.unary
-            found[name] = wrap(f"/{wire.SERVICE}/{name}", getattr(pb, rpc.input_type.name), work)
+            path = f"/{self.SERVICE.full_name}/{name}"
+            found[name] = wrap(path, GetMessageClass(rpc.input_type), work)
         return found
 
     def handler(self) -> grpc.GenericRpcHandler:
-        return grpc.method_handlers_generic_handler(wire.SERVICE, self.handlers())
+        return grpc.method_handlers_generic_handler(self.SERVICE.full_name, self.handlers())
 
     async def read(
         self,

@@ -18,13 +18,19 @@ from grpc_reflection.v1alpha.reflection_pb2 import (
 )
 
 from tallystick_node.clients.authentication import RawContext, abort
+from tallystick_node.clients.monitoring_service import MonitoringService
 from tallystick_node.limits import REQUEST_TIMEOUT_S
 from tallystick_proto.transport import wire
 
 MAX_REQUEST_BYTES: Final = 4_096
 """The size limit for a reflection request, which the response echoes."""
 _HEALTH: Final[str] = health_pb2.DESCRIPTOR.services_by_name["Health"].full_name
-_NAMES: Final = (wire.SERVICE, _HEALTH, reflection.SERVICE_NAME)
+_NAMES: Final = (
+    wire.SERVICE,
+    MonitoringService.SERVICE.full_name,
+    _HEALTH,
+    reflection.SERVICE_NAME,
+)
 
 
 def offer_reflection(server: aio.Server) -> None:

@@ -9,7 +9,7 @@ import structlog
 
 from tallystick_node.consensus.actions import Alarm, AlarmKind, BadBlock, Refused
 from tallystick_node.consensus.invalid_block_evidence import write_evidence
-from tallystick_node.limits import ALARM_LOG_INTERVAL_S, LASTING_ALARM_S
+from tallystick_node.limits import ALARM_LOG_INTERVAL_S, LASTING_ALARM_S, RECENT_ALARM_S
 from tallystick_node.metrics import ReplicaMetrics
 
 _log = structlog.get_logger(__name__)
@@ -65,6 +65,11 @@ class Alarms:
         if said_s is None or now_s - said_s >= LASTING_ALARM_S:  # the sender keeps retrying
             self._refused_s[about] = now_s
             self._say("refused frame", frame.peer, f"{frame.reason}: {frame.detail}")
+
+    def recent(self) -> list[str]:
+        """Returns the kinds of alarm in the last `RECENT_ALARM_S`, including rejected frames."""
+        since_s = time.monotonic() - RECENT_ALARM_S
+        return sorted({kind for (kind, _), at_s in self._logged_s.items() if at_s >= since_s})
 
     def _keep(self, alarm: Alarm, bad: BadBlock, now_ns: int) -> None:
         try:

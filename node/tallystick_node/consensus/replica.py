@@ -419,6 +419,9 @@ class Replica:
         """The number of signatures that this node has verified as a follower."""
         return self._checker.signatures_verified
 
+    def recent_alarms(self) -> list[str]:
+        return self._alarms.recent()
+
     def status(self) -> ReplicaStatus:
         return status_of(self._consensus, self._peers, self.links.is_connected)
 

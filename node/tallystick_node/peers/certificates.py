@@ -71,6 +71,21 @@ def seconds_left(identity: NodeIdentity) -> float:
     return _ends_s(current_certificate(identity)) - time.time()
 
 
+def ca_seconds_left(identity: NodeIdentity) -> float:
+    """Returns the seconds until the trusted CA that signed the node's certificate expires.
+
+    Negative if that CA has expired or is no longer trusted.
+    """
+    return _ca_ends_s(current_certificate(identity), trusted_authorities(identity)) - time.time()
+
+
+@lru_cache(maxsize=16)
+def _ca_ends_s(certificate_pem: bytes, ca_pem: bytes) -> float:
+    top = x509.load_pem_x509_certificates(certificate_pem)[-1]
+    issuers = [each for each in x509.load_pem_x509_certificates(ca_pem) if is_issued_by(top, each)]
+    return max((each.not_valid_after_utc.timestamp() for each in issuers), default=0.0)
+
+
 def server_credentials(
     identity: NodeIdentity, *, require_client_auth: bool
 ) -> grpc.ServerCredentials:

@@ -1,80 +1,149 @@
-"""`tallystick status`: shows the state of each node in the cluster."""
+"""`tallystick status`: shows the state of the cluster, and what needs a person."""
 
+from dataclasses import asdict
 from typing import Annotated, Any
 
 import typer
 
-from tallystick.cli.support.formatting import duration
-from tallystick.cli.support.options import JsonOption, ProfileOption, session
-from tallystick.cli.support.output import CommandFailed, Report, Table, fields_of
-from tallystick.errors import TallystickError
+from tallystick.cli.support.cluster_health import DAY_S, ClusterHealth, Probe, probe_all
+from tallystick.cli.support.formatting import counted, duration
+from tallystick.cli.support.options import Options
+from tallystick.cli.support.output import CommandFailed, Table, age, fields_of
 from tallystick.profile import find_profile
 from tallystick.reading.node_status import NodeStatus
 
 app = typer.Typer(help="Show the status of all nodes.")
 
-_STATUS_DEADLINE_S = 5.0
-
 
 @app.command()
 def status(
+    options: Options,
     digest: Annotated[
         bool,
         typer.Option("--digest", help="Compare the nodes' state digests to detect divergence."),
     ] = False,
-    profile: ProfileOption = None,
-    as_json: JsonOption = False,
+    check: Annotated[
+        bool, typer.Option("--check", help="Exit with code 1 if something needs a person.")
+    ] = False,
+    max_backup_hours: Annotated[
+        float,
+        typer.Option(min=0, help="Age in hours above which a backup is a problem; 0 for no limit."),
+    ] = 26,
 ) -> None:
-    """Show each node's Raft role, term and commit index.
+    """Show the nodes' roles, the quorum, lag, alarms, disks, certificates and the last backup.
 
-    Exits with code 5 if no node is reachable, or 1 if a node serves a different ledger.
+    The last four require an OPERATE or AUDIT key. Exits with code 5 if no node is reachable, or 1
+    if a node serves a different ledger.
     """
-    nodes: list[dict[str, Any]] = []
-    failure: TallystickError | None = None
-    with session(profile) as opened:
-        ledger_id = opened.client.ledger_id
-        for endpoint in opened.client.endpoints:
-            try:
-                answer = opened.client.status(
-                    endpoint, with_state_digest=digest, deadline_s=_STATUS_DEADLINE_S
-                )
-            except TallystickError as error:
-                failure = error
-                nodes.append({"address": endpoint, "error": error.code})
-            else:
-                nodes.append(_data(answer))
+    with options.session() as opened:
+        client = opened.client
+        probes = probe_all(client, with_digest=digest)
+        _require_ledger(probes, client.ledger_id)
+        proved_voters = None if client.genesis is None else client.node_history.newest.voters
+    health = ClusterHealth(probes, proved_voters)
+    nodes = [_node_data(probe, health) for probe in probes]
     answering = [node for node in nodes if "role" in node]
-    if not answering and failure is not None:
-        raise failure
-    strangers = [node for node in answering if node["ledger_id"] != ledger_id.hex()]
-    if strangers:
-        raise CommandFailed(
-            f"{strangers[0]['address']} serves a different ledger: {strangers[0]['ledger_id']}.",
-            advice="Check the profile's endpoints and genesis.",
-        )
     leader = next((node["raft_id"] for node in answering if node["role"] == "leader"), None)
     keys = ("raft_id", "address", "role", "term", "commit_index", "next_sequence", "accounts")
+    problems = list(health.problems(max_backup_hours * 3_600))
+    if check and any(probe.unchecked for probe in probes):
+        problems.append("Some nodes could not be checked. Pass an OPERATE or AUDIT key with -k.")
     data: dict[str, Any] = {
-        "ledger_id": ledger_id.hex(),
+        "ledger_id": client.ledger_id.hex(),
         "leader": leader,
         "nodes": nodes,
+        "quorum": {
+            "ok": health.has_quorum,
+            "voters": sorted(health.voters),
+            "active": sorted(health.active),
+            "needed": health.majority,
+        },
+        "backup_age_s": health.backup_age_s,
+        "unchecked": sorted(health.unchecked),
+        "problems": problems,
     }
-    facts, summary = [("profile", str(find_profile(profile) or "environment"))], ""
+    facts, summary = [("profile", str(find_profile(options.profile) or "environment"))], ""
     window_ns = max((node["reference_window_ns"] for node in answering), default=0)
     if window_ns:
         facts.append(("references", f"with --idempotency-key refused for {duration(window_ns)}"))
     if digest:
         data["digests_agree"], summary = compare_digests(answering, len(nodes))
         facts += [(f"node {node['raft_id']}", node["state_digest"]) for node in answering]
-    Report(
+        if data["digests_agree"] is False:
+            problems.append("The nodes' state digests differ.")
+    if check:
+        summary += f" Found {counted(len(problems), 'problem')}."
+    options.report(
         data,
         f"{len(answering)} of {len(nodes)} nodes answer, {_led(leader, answering)}.{summary}",
-        facts,
-        table=Table(
+        [*facts, *_health_facts(health), *(("problem", each) for each in problems)],
+        Table(
             ("node", "address", "role", "term>", "commit>", "next sequence>", "accounts>"),
             [[str(node.get(key, "-")) for key in keys] for node in nodes],
         ),
-    ).print(as_json=as_json)
+    )
+    if check and problems:
+        raise typer.Exit(1)
+
+
+def _require_ledger(probes: list[Probe], ledger_id: bytes) -> None:
+    """Raises an error unless a node has responded, and all that did serve this ledger."""
+    statuses = [probe.status for probe in probes if probe.status]
+    if not statuses and probes[-1].error is not None:
+        raise probes[-1].error
+    for each in statuses:
+        if each.ledger_id != ledger_id:
+            raise CommandFailed(
+                f"{each.address} serves a different ledger: {each.ledger_id.hex()}.",
+                advice="Check the profile's endpoints and genesis.",
+            )
+
+
+def _node_data(probe: Probe, health: ClusterHealth) -> dict[str, Any]:
+    if probe.status is None:
+        return {"address": probe.address, "error": probe.error and probe.error.code}
+    details = health.details.get(probe.status.raft_id)
+    return _data(probe.status) | {
+        "ready": not probe.not_ready,
+        "not_ready": probe.not_ready or None,
+        "lag_entries": health.lag[probe.status.raft_id],
+        "details": details and asdict(details),
+    }
+
+
+def _health_facts(health: ClusterHealth) -> list[tuple[str, str]]:
+    taking_part = f"{len(health.active)} of {counted(len(health.voters), 'voter')} taking part"
+    quorum = f"{'yes' if health.has_quorum else 'NO'}: {taking_part}, {health.majority} needed"
+    lag = {raft_id: f"{entries:,}" for raft_id, entries in health.lag.items()}
+    facts = [("quorum", quorum), ("lag in entries", _by_node(lag))]
+    if details := health.details.items():
+        alarms = {raft_id: ", ".join(each.alarms) for raft_id, each in details if each.alarms}
+        disks = {raft_id: f"{each.disk_free_bytes / 2**30:,.1f} GiB" for raft_id, each in details}
+        days = {
+            raft_id: f"{counted(min(each.certificate_left_s, each.ca_left_s) // DAY_S, 'day')} left"
+            for raft_id, each in details
+        }
+        age_s = health.backup_age_s
+        facts += [
+            ("alarms", _by_node(alarms) or "none"),
+            ("free disk", _by_node(disks)),
+            ("certificates", _by_node(days)),
+            ("last backup", "none reported" if age_s is None else f"{age(age_s * 10**9)} ago"),
+        ]
+    if health.unchecked:
+        facts.append(("no details", _by_node(health.unchecked)))
+    return facts
+
+
+def _by_node(values: dict[int, str]) -> str:
+    """Formats one value per node, listing nodes with the same value together."""
+    nodes: dict[str, list[str]] = {}
+    for raft_id, value in sorted(values.items()):
+        nodes.setdefault(value, []).append(str(raft_id))
+    return "; ".join(
+        f"node{'s' if len(ids) > 1 else ''} {', '.join(ids)}: {value}"
+        for value, ids in nodes.items()
+    )
 
 
 def _led(leader: int | None, nodes: list[dict[str, Any]]) -> str:

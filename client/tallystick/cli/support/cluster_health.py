@@ -1,0 +1,193 @@
+"""Collects the state of all nodes for `tallystick status`, and finds what needs a person.
+
+A voter counts toward the quorum if it passes its readiness check. Nodes of earlier releases have no
+such check, so they must serve a linearizable read instead. A voter that this client cannot reach,
+for example behind a load balancer, counts if a ready leader is replicating its log to it.
+"""
+
+from collections.abc import Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import Final
+
+from tallystick.cli.support.formatting import counted
+from tallystick.cli.support.output import age
+from tallystick.client import Client
+from tallystick.errors import AccessDenied, ConfigurationError, ProtocolError, TallystickError
+from tallystick.reading.node_health import HealthDetails, NodeHealth
+from tallystick.reading.node_status import NodeStatus
+
+DAY_S: Final = 86_400
+_DEADLINE_S: Final = 5.0
+# The same thresholds as in deploy/prometheus/alerts.yml.
+_MAX_LAG_ENTRIES: Final = 1_000
+_MIN_CERTIFICATE_S: Final = 30 * DAY_S
+
+
+@dataclass(frozen=True, slots=True)
+class Probe:
+    """What one address responded.
+
+    Attributes:
+        address: The `host:port` that was queried.
+        status: The node's status, or None if the request failed with `error`.
+        error: The error of the status request.
+        health: None if the node's release does not report its health, or the request failed.
+        not_ready: Why the node does not take part in the ledger, or empty if it does.
+        unchecked: Why a node that has details did not return them.
+    """
+
+    address: str
+    status: NodeStatus | None = None
+    error: TallystickError | None = None
+    health: NodeHealth | None = None
+    not_ready: str = ""
+    unchecked: str = ""
+
+
+def probe_all(client: Client, *, with_digest: bool) -> list[Probe]:
+    """Queries the profile's endpoints, and then the members that it does not list."""
+    probe = partial(_probe, client, with_digest=with_digest)
+    with ThreadPoolExecutor(len(client.endpoints)) as threads:
+        listed = client.endpoints
+        probes = list(threads.map(probe, listed))
+        if any(each.status for each in probes):
+            with suppress(TallystickError):  # for example, the profile has no genesis
+                client.proofs.members(deadline_s=_DEADLINE_S)
+        return [*probes, *threads.map(probe, [a for a in client.endpoints if a not in listed])]
+
+
+def _probe(client: Client, address: str, *, with_digest: bool) -> Probe:
+    try:
+        status = client.status(address, with_state_digest=with_digest, deadline_s=_DEADLINE_S)
+    except TallystickError as error:
+        return Probe(address, error=error)
+    found = Probe(address, status)
+    try:
+        try:
+            health = client.health(address, with_details=True, deadline_s=_DEADLINE_S)
+        except (AccessDenied, ConfigurationError):
+            found = replace(found, unchecked="a registered OPERATE or AUDIT key is required")
+            health = client.health(address, deadline_s=_DEADLINE_S)
+        return replace(found, health=health, not_ready=health.not_ready)
+    except ProtocolError:  # an earlier release
+        found = Probe(address, status)
+    except TallystickError as error:
+        found = replace(found, unchecked=error.details.rstrip("."))
+    try:
+        client.status(address, linearizable=True, deadline_s=_DEADLINE_S)
+    except TallystickError:
+        return replace(found, not_ready="it cannot confirm a read with a majority")
+    return found
+
+
+class ClusterHealth:
+    """The state of a cluster, from probes of which at least one has a status.
+
+    Attributes:
+        details: The details of each node that returned them, by Raft ID.
+        voters: The Raft IDs of the current voters.
+        active: The voters that take part.
+        lag: The number of committed log entries that each node lacks, where it is known.
+    """
+
+    def __init__(self, probes: Sequence[Probe], proved_voters: frozenset[int] | None) -> None:
+        """`proved_voters` come from the members file, and are None without a genesis."""
+        self._failed = [each for each in probes if each.status is None]
+        self._probes = {each.status.raft_id: each for each in probes if each.status}
+        statuses = {each.status.raft_id: each.status for each in probes if each.status}
+        self.details = {
+            raft_id: each.health.details
+            for raft_id, each in sorted(self._probes.items())
+            if each.health and each.health.details
+        }
+        newest = max(statuses.values(), key=lambda each: each.applied_index)
+        health = self._probes[newest.raft_id].health
+        self._members = {newest.raft_id, *(peer.raft_id for peer in newest.peers)}
+        self.voters = health.voters if health else proved_voters or frozenset(self._members)
+        self._members |= self.voters
+        ready = {raft_id for raft_id, each in self._probes.items() if not each.not_ready}
+        self.lag = {
+            raft_id: max(0, newest.commit_index - each.applied_index)
+            for raft_id, each in statuses.items()
+        }
+        leaders = {statuses[each].leader_raft_id for each in ready} - {0}
+        self._unknown: frozenset[int] = frozenset()
+        if leaders and leaders.isdisjoint(statuses):  # a ready follower vouches for its leader only
+            ready |= leaders
+            self._unknown = self.voters - leaders - statuses.keys()
+        for leader in [statuses[each] for each in leaders & ready & statuses.keys()]:
+            details = self.details.get(leader.raft_id)
+            for peer in (each for each in leader.peers if each.raft_id not in statuses):
+                lag = self.lag[peer.raft_id] = max(0, leader.commit_index - peer.match_index)
+                is_heard = peer.connected and not (details and peer.raft_id in details.silent_peers)
+                if is_heard and peer.state == "replicate" and lag <= _MAX_LAG_ENTRIES:
+                    ready.add(peer.raft_id)
+        self.active = self.voters & ready
+
+    @property
+    def majority(self) -> int:
+        return len(self.voters) // 2 + 1
+
+    @property
+    def has_quorum(self) -> bool:
+        """Whether a majority takes part, including voters that only the leader could name."""
+        return len(self.active | self._unknown) >= self.majority
+
+    @property
+    def backup_age_s(self) -> int | None:
+        """The age of the newest backup that was reported to any node."""
+        ages_s = (each.backup_age_s for each in self.details.values())
+        return min((each for each in ages_s if each is not None), default=None)
+
+    @property
+    def unchecked(self) -> dict[int, str]:
+        """The reason why each of the other members' details is missing."""
+        reasons = {}
+        for raft_id in sorted(self._members - self.details.keys()):
+            probe = self._probes.get(raft_id)
+            is_old = "not supported by the release"
+            reasons[raft_id] = (probe.unchecked or is_old) if probe else "not reached"
+        return reasons
+
+    def problems(self, max_backup_age_s: float) -> Iterator[str]:
+        """Yields a sentence for each thing that needs a person. An age of 0 allows any backup."""
+        if not self.has_quorum:
+            yield f"The ledger has no quorum: it needs {self.majority} voters to accept payments."
+        for raft_id in sorted(self._members):
+            yield from self._node_problems(raft_id)
+        if self._members - self._probes.keys():  # otherwise they are addresses of former members
+            for each in self._failed:
+                yield f"No status from {each.address}: {each.error and each.error.details}"
+        if max_backup_age_s and self.details:
+            if self.backup_age_s is None:
+                yield "No backup has been reported. Run `tallystick backup`."
+            elif self.backup_age_s > max_backup_age_s:
+                yield f"The last backup is {age(self.backup_age_s * 10**9)} old."
+
+    def _node_problems(self, raft_id: int) -> Iterator[str]:
+        probe, lag = self._probes.get(raft_id), self.lag.get(raft_id, 0)
+        if raft_id in self._unknown:
+            yield f"Node {raft_id} could not be checked: neither it nor the leader was reached."
+        elif raft_id in self.voters - self.active:
+            why = probe.not_ready if probe else "it was not reached, and no leader replicates to it"
+            yield f"Node {raft_id} does not take part: {why}."
+        if lag > _MAX_LAG_ENTRIES:
+            yield f"Node {raft_id} is {lag:,} log entries behind."
+        if raft_id in self.details:
+            yield from (f"Node {raft_id} {each}." for each in _complaints(self.details[raft_id]))
+
+
+def _complaints(details: HealthDetails) -> Iterator[str]:
+    if details.alarms:
+        yield f"raised alarms in the last ten minutes: {', '.join(details.alarms)}"
+    if details.disk_low:
+        state = "a full disk and rejects writes" if details.disk_full else "a nearly full disk"
+        yield f"has {state}: {details.disk_free_bytes >> 20:,} MiB are free"
+    for what, left_s in (("certificate", details.certificate_left_s), ("CA", details.ca_left_s)):
+        if left_s <= 0:
+            yield f"has an expired {what}"
+        elif left_s < _MIN_CERTIFICATE_S:
+            yield f"has a {what} that expires in {counted(left_s // DAY_S, 'day')}"

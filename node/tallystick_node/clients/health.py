@@ -1,0 +1,209 @@
+"""A node's readiness, and the details that `tallystick status` shows to its operators.
+
+A node is *ready* if it takes part in the ledger: it may vote, a majority has just confirmed its
+leader, and it has applied everything committed until then. The check is a linearizable read, as in
+etcd's `/readyz`. A full disk alone does not make a node unready, because it still serves reads.
+
+Checks run on demand. They repeat in the background only once something watches their result.
+"""
+
+import asyncio
+from collections.abc import Callable
+from concurrent.futures import CancelledError
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from grpc_health.v1 import health, health_pb2
+
+from tallystick_ledger.governance.membership import Membership
+from tallystick_node.clients.grpc_server import Context
+from tallystick_node.consensus.replica import Replica
+from tallystick_node.directory_sync import replace_file
+from tallystick_node.errors import NodeError
+from tallystick_node.fatal_errors import fatal_if_died
+from tallystick_node.limits import READY_CHECK_S, READY_TIMEOUT_S
+from tallystick_node.metrics import NodeMetrics
+from tallystick_node.peers.certificates import ca_seconds_left, seconds_left
+from tallystick_node.peers.identity import KEY_FILE, NodeIdentity
+from tallystick_node.reading.reads import Reads
+from tallystick_node.storage.disk_space import DiskSpace, Fill
+from tallystick_proto.transport import wire
+from tallystick_proto.v1 import monitoring_pb2 as pb
+
+READINESS_SERVICE: Final = "readiness"
+LAST_BACKUP_FILE: Final = "LAST_BACKUP"
+
+_STOPPING: Final = "it is shutting down"
+_Status: Final = health_pb2.HealthCheckResponse
+
+
+class LastBackup:
+    """The time of the last reported backup, which a file in the node's directory preserves.
+
+    Attributes:
+        at_s: Unix seconds by the node's clock, or 0 if no backup has been reported.
+    """
+
+    def __init__(self, directory: Path, clock_ns: Callable[[], int]) -> None:
+        self._path, self._clock_ns = directory / LAST_BACKUP_FILE, clock_ns
+        self._writing = asyncio.Lock()
+        self.at_s = 0
+        with suppress(OSError, ValueError):
+            self.at_s = int(self._path.read_bytes())
+        if not 0 <= self.at_s <= self._now_s():  # a future time would hide missing backups
+            self.at_s = 0
+
+    @property
+    def age_s(self) -> int | None:
+        return max(0, self._now_s() - self.at_s) if self.at_s else None
+
+    async def record(self) -> None:
+        """Sets the time to now, and raises OSError if it cannot be saved."""
+        async with self._writing:
+            now_s = self._now_s()
+            await asyncio.to_thread(replace_file, self._path, b"%d\n" % now_s)
+            self.at_s = now_s
+
+    def _now_s(self) -> int:
+        return self._clock_ns() // 1_000_000_000
+
+
+class Health(health.aio.HealthServicer):
+    """The gRPC health service, extended with readiness checks and their metrics."""
+
+    def __init__(
+        self,
+        identity: NodeIdentity,
+        replica: Replica,
+        reads: Reads,
+        disk: DiskSpace,
+        *,
+        last_backup: LastBackup,
+        membership: Callable[[], Membership],
+        metrics: NodeMetrics,
+    ) -> None:
+        super().__init__()
+        self._identity, self._replica, self._reads, self._disk = identity, replica, reads, disk
+        self.last_backup, self.membership = last_backup, membership
+        self._loop = asyncio.get_running_loop()
+        self._checking: asyncio.Task[None] | None = None
+        self._is_ready = self._is_stopping = False
+        watch = metrics.watch
+        watch("ready", "1 if the node votes and is up to date", lambda: self._is_ready)
+        watch("next_sequence", "Sequence number of the next record", lambda: reads.next_sequence)
+        watch("disk_low", "1 while the disk is nearly full", lambda: disk.fill >= Fill.LOW)
+        watch(
+            "certificate_seconds_left",
+            "Seconds until the node's TLS certificate expires",
+            lambda: seconds_left(identity),
+        )
+        watch(
+            "ca_seconds_left",
+            "Seconds until the CA that signed the node's certificate expires",
+            lambda: ca_seconds_left(identity),
+        )
+        watch(
+            "last_backup_timestamp_seconds",
+            "Unix time of the last backup that was reported to this node, or 0",
+            lambda: last_backup.at_s,
+        )
+        watch(
+            "keys_changed_timestamp_seconds",
+            "Unix time at which the node's private key was written",
+            self._keys_changed_s,
+        )
+
+    async def start(self) -> None:
+        for name in ("", wire.SERVICE):
+            await self.set(name, _Status.SERVING)
+        await self.set(READINESS_SERVICE, _Status.NOT_SERVING)
+
+    def stop(self) -> None:
+        """Makes the node unready permanently, and ends the background checks."""
+        self._is_ready, self._is_stopping = False, True
+        if self._checking is not None:
+            self._checking.remove_done_callback(fatal_if_died)
+            self._checking.cancel()
+
+    def keep_checking(self) -> None:
+        """Starts the background checks, unless they are running."""
+        if self._checking is None and not self._is_stopping:
+            self._checking = asyncio.create_task(self._check_forever(), name="readiness")
+            self._checking.add_done_callback(fatal_if_died)
+
+    async def check(self) -> str:
+        """Returns why the node is not ready, or an empty string if it is."""
+        reason = self._obstacle() or await self._confirm()
+        self._is_ready = not reason
+        await self.set(READINESS_SERVICE, _Status.NOT_SERVING if reason else _Status.SERVING)
+        return reason
+
+    def check_from_thread(self) -> str:
+        """Like `check`, for a thread other than the event loop's."""
+        if self._is_stopping:
+            return _STOPPING
+        checked = asyncio.run_coroutine_threadsafe(self.check(), self._loop)
+        try:
+            return checked.result(READY_TIMEOUT_S + READY_CHECK_S)
+        except (TimeoutError, CancelledError):
+            checked.cancel()
+            return "its event loop is not responding"
+
+    async def Check(  # noqa: N802 - the RPC's name
+        self, request: health_pb2.HealthCheckRequest, context: Context
+    ) -> health_pb2.HealthCheckResponse:
+        if request.service == READINESS_SERVICE:
+            await self.check()
+        return await super().Check(request, context)
+
+    async def Watch(  # noqa: N802 - the RPC's name
+        self, request: health_pb2.HealthCheckRequest, context: Context
+    ) -> None:
+        if request.service == READINESS_SERVICE:
+            self.keep_checking()
+        await super().Watch(request, context)
+
+    def details(self) -> pb.HealthDetails:
+        peers = self.membership().others(self._identity.raft_id)
+        return pb.HealthDetails(
+            alarms=self._replica.recent_alarms(),
+            disk_free_bytes=self._disk.free_bytes,
+            disk_low=self._disk.fill >= Fill.LOW,
+            disk_full=self._disk.fill >= Fill.FULL,
+            certificate_left_s=int(seconds_left(self._identity)),
+            ca_left_s=int(ca_seconds_left(self._identity)),
+            backup_age_s=self.last_backup.age_s,
+            silent_peers=[peer for peer in peers if not self._replica.fitness.answers(peer)],
+        )
+
+    def _obstacle(self) -> str:
+        """Returns a reason for not being ready that is known without asking the other nodes."""
+        if self._is_stopping:
+            return _STOPPING
+        if self._identity.raft_id not in self.membership().voters:
+            return "it is not a voter"
+        if not self._replica.fitness.is_original():
+            return "its directory is new or a copy, so it does not vote until it has caught up"
+        return "" if self._replica.leader_id else "it knows no leader"
+
+    async def _confirm(self) -> str:
+        reason = "no majority has confirmed its leader"
+        try:
+            async with asyncio.timeout(READY_TIMEOUT_S):
+                index = await self._replica.read_index()
+                reason = "it is behind the leader"
+                await self._reads.wait_for_index(index, READY_TIMEOUT_S)
+        except (TimeoutError, NodeError):
+            return reason
+        return self._obstacle()
+
+    async def _check_forever(self) -> None:
+        while True:
+            await self.check()
+            await asyncio.sleep(READY_CHECK_S)
+
+    def _keys_changed_s(self) -> float:
+        with suppress(OSError):
+            return self._identity.certificate_path.with_name(KEY_FILE).stat().st_mtime
+        return 0
