@@ -1,5 +1,6 @@
-# Alert rules for Tallystick nodes. Scrape all nodes of one ledger in one job, whose name starts
-# with "tallystick-node". Each runbook link is relative to the root of the repository.
+# Alert rules for Tallystick. Scrape all nodes of one ledger in one job, whose name starts with
+# "tallystick-node". The jobs of gateways start with "tallystick-gateway", and those of relayers
+# with "tallystick-bridge". Each runbook link is relative to the root of the repository.
 groups:
   - name: tallystick-nodes
     rules:
@@ -20,11 +21,11 @@ groups:
           summary: The ledger has no leader and accepts no payments.
           runbook: docs/operations/monitoring.md#quorum-lost
       - alert: TallystickDiskNearlyFull
-        expr: tallystick_disk_free_bytes < 5 * 2^30
+        expr: tallystick_disk_low == 1
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: A node has less than 5 GiB of free disk space.
+          summary: A node's disk is nearly full.
           runbook: docs/operations/monitoring.md#disk-nearly-full
       - alert: TallystickDiskFull
         expr: tallystick_disk_full == 1
@@ -58,3 +59,119 @@ groups:
         annotations:
           summary: A node's certificate expires within 30 days.
           runbook: docs/operations/monitoring.md#certificate-expiring
+      - alert: TallystickCaExpiring
+        expr: tallystick_ca_seconds_left < 30 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: The CA of a node's certificate expires within 30 days.
+          runbook: docs/operations/monitoring.md#certificate-expiring
+      - alert: TallystickNodeNotReady
+        expr: tallystick_ready == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: A node is running, but does not take part in the ledger.
+          runbook: docs/operations/monitoring.md#node-not-ready
+      - alert: TallystickLeaderUnstable
+        expr: sum by (job) (increase(tallystick_elections_won_total[15m])) > 5
+        labels: {severity: warning}
+        annotations:
+          summary: The leader has changed more than five times in 15 minutes.
+          runbook: docs/operations/monitoring.md#leader-unstable
+      - alert: TallystickOverloaded
+        expr: rate(tallystick_rejected_envelopes_total{code="OVERLOADED"}[5m]) > 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: A node keeps rejecting envelopes as OVERLOADED.
+          runbook: docs/operations/monitoring.md#overloaded
+  - name: tallystick-backups
+    rules:
+      - alert: TallystickBackupOld
+        expr: time() - max by (job) (tallystick_last_backup_timestamp_seconds) > 26 * 3600
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: No backup has been reported for 26 hours.
+          runbook: docs/operations/monitoring.md#backup-old
+  - name: tallystick-gateways
+    rules:
+      - alert: TallystickGatewayDown
+        expr: up{job=~"tallystick-gateway.*"} == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: A gateway does not respond.
+          runbook: docs/operations/monitoring.md#gateway-down
+      - alert: TallystickGatewayLedgerUnreachable
+        expr: tallystick_gateway_ledger_away == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: A gateway cannot reach the ledger and rejects all calls.
+          runbook: docs/operations/monitoring.md#gateway-cannot-serve
+      - alert: TallystickGatewayJournalFull
+        expr: tallystick_gateway_journal_full == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: A gateway cannot write its journal and rejects all calls.
+          runbook: docs/operations/monitoring.md#gateway-cannot-serve
+      - alert: TallystickGatewayOverloaded
+        expr: tallystick_gateway_overloaded == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: A gateway is overloaded and rejects new calls.
+          runbook: docs/operations/monitoring.md#gateway-cannot-serve
+      - alert: TallystickGatewayErrors
+        expr: |
+          sum by (job, instance) (rate(tallystick_gateway_answers_total{status=~"5.."}[5m]))
+          / sum by (job, instance) (rate(tallystick_gateway_answers_total[5m])) > 0.05
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: More than 5% of a gateway's responses are server errors.
+          runbook: docs/operations/monitoring.md#gateway-errors
+      - alert: TallystickGatewayUncharged
+        expr: delta(tallystick_gateway_uncharged[1h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: The ledger has refused to charge a call that a gateway served.
+          runbook: docs/operations/monitoring.md#calls-not-charged
+  - name: tallystick-bridges
+    rules:
+      - alert: TallystickBridgeDown
+        expr: up{job=~"tallystick-bridge.*"} == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: A relayer does not respond.
+          runbook: docs/operations/monitoring.md#relayer-down
+      - alert: TallystickBridgeRouteClosed
+        expr: tallystick_bridge_open == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: A route makes no offers.
+          runbook: docs/operations/monitoring.md#route-closed
+      - alert: TallystickBridgeFundsLow
+        expr: tallystick_bridge_room < 3
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: A route can cover fewer than three payments of its maximum size.
+          runbook: docs/operations/monitoring.md#route-closed
+      - alert: TallystickBridgePaymentStuck
+        expr: tallystick_bridge_oldest_seconds > 60
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: A cross-ledger payment has been open for more than a minute.
+          runbook: docs/operations/monitoring.md#payment-stuck
+      - alert: TallystickBridgeAlarm
+        expr: increase(tallystick_bridge_alarms_total[10m]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: A relayer has raised an alarm, and may have lost money.
+          runbook: docs/operations/monitoring.md#relayer-alarm

@@ -41,10 +41,10 @@ tests:
   - name: TallystickDiskNearlyFull
     interval: 30s
     input_series:
-      - series: 'tallystick_disk_free_bytes{job="tallystick-node", instance="a"}'
-        values: 9000000000 4000000000x15
-      - series: 'tallystick_disk_free_bytes{job="tallystick-node", instance="b"}'
-        values: 9000000000x16
+      - series: 'tallystick_disk_low{job="tallystick-node", instance="a"}'
+        values: 0 1x15
+      - series: 'tallystick_disk_low{job="tallystick-node", instance="b"}'
+        values: 0x16
     alert_rule_test:
       - {alertname: TallystickDiskNearlyFull, eval_time: 5m}
       - alertname: TallystickDiskNearlyFull
@@ -52,7 +52,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: tallystick-node, instance: a}
             exp_annotations:
-              summary: A node has less than 5 GiB of free disk space.
+              summary: A node's disk is nearly full.
               runbook: docs/operations/monitoring.md#disk-nearly-full
   - name: TallystickDiskFull
     interval: 30s
@@ -130,3 +130,266 @@ tests:
             exp_annotations:
               summary: A node's certificate expires within 30 days.
               runbook: docs/operations/monitoring.md#certificate-expiring
+  - name: TallystickCaExpiring
+    interval: 30s
+    input_series:
+      - series: 'tallystick_ca_seconds_left{job="tallystick-node", instance="a"}'
+        values: 2592090-30x8
+    alert_rule_test:
+      - {alertname: TallystickCaExpiring, eval_time: 1m}
+      - alertname: TallystickCaExpiring
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: tallystick-node, instance: a}
+            exp_annotations:
+              summary: The CA of a node's certificate expires within 30 days.
+              runbook: docs/operations/monitoring.md#certificate-expiring
+  - name: TallystickNodeNotReady
+    interval: 30s
+    input_series:
+      - series: 'tallystick_ready{job="tallystick-node", instance="a"}'
+        values: 1 0x16
+      - series: 'tallystick_ready{job="tallystick-node", instance="b"}'
+        values: 1x17
+    alert_rule_test:
+      - {alertname: TallystickNodeNotReady, eval_time: 5m}
+      - alertname: TallystickNodeNotReady
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: tallystick-node, instance: a}
+            exp_annotations:
+              summary: A node is running, but does not take part in the ledger.
+              runbook: docs/operations/monitoring.md#node-not-ready
+  - name: TallystickLeaderUnstable
+    interval: 30s
+    input_series:
+      - series: 'tallystick_elections_won_total{job="tallystick-node", instance="a"}'
+        values: 0x10 0+1x5
+      - series: 'tallystick_elections_won_total{job="tallystick-node", instance="b"}'
+        values: 0 1x9 1+1x5
+    alert_rule_test:
+      - {alertname: TallystickLeaderUnstable, eval_time: 5m}
+      - alertname: TallystickLeaderUnstable
+        eval_time: 8m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: tallystick-node}
+            exp_annotations:
+              summary: The leader has changed more than five times in 15 minutes.
+              runbook: docs/operations/monitoring.md#leader-unstable
+  - name: TallystickOverloaded
+    interval: 30s
+    input_series:
+      - series: 'tallystick_rejected_envelopes_total{job="tallystick-node", instance="a", code="OVERLOADED"}'
+        values: 0+300x30
+      - series: 'tallystick_rejected_envelopes_total{job="tallystick-node", instance="b", code="OVERLOADED"}'
+        values: 0+1x30
+      - series: 'tallystick_rejected_envelopes_total{job="tallystick-node", instance="b", code="NOT_LEADER"}'
+        values: 0+300x30
+    alert_rule_test:
+      - {alertname: TallystickOverloaded, eval_time: 9m}
+      - alertname: TallystickOverloaded
+        eval_time: 14m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: tallystick-node, instance: a, code: OVERLOADED}
+            exp_annotations:
+              summary: A node keeps rejecting envelopes as OVERLOADED.
+              runbook: docs/operations/monitoring.md#overloaded
+  - name: TallystickBackupOld
+    # The test's clock starts at 0, so earlier backups have negative times.
+    interval: 30s
+    input_series:
+      - series: 'tallystick_last_backup_timestamp_seconds{job="tallystick-node", instance="a"}'
+        values: -200000x90
+      - series: 'tallystick_last_backup_timestamp_seconds{job="tallystick-node", instance="b"}'
+        values: -93300x90
+    alert_rule_test:
+      - {alertname: TallystickBackupOld, eval_time: 34m}
+      - alertname: TallystickBackupOld
+        eval_time: 37m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: tallystick-node}
+            exp_annotations:
+              summary: No backup has been reported for 26 hours.
+              runbook: docs/operations/monitoring.md#backup-old
+  - name: TallystickGatewayDown
+    interval: 30s
+    input_series:
+      - series: 'up{job="tallystick-gateway", instance="a"}'
+        values: 1 0x10
+      - series: 'up{job="tallystick-gateway", instance="b"}'
+        values: 1x11
+    alert_rule_test:
+      - {alertname: TallystickGatewayDown, eval_time: 2m}
+      - alertname: TallystickGatewayDown
+        eval_time: 4m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: tallystick-gateway, instance: a}
+            exp_annotations:
+              summary: A gateway does not respond.
+              runbook: docs/operations/monitoring.md#gateway-down
+  - name: TallystickGatewayLedgerUnreachable
+    interval: 30s
+    input_series:
+      - series: 'tallystick_gateway_ledger_away{job="tallystick-gateway", instance="a"}'
+        values: 0 1x8
+      - series: 'tallystick_gateway_ledger_away{job="tallystick-gateway", instance="b"}'
+        values: 0x9
+    alert_rule_test:
+      - {alertname: TallystickGatewayLedgerUnreachable, eval_time: 1m}
+      - alertname: TallystickGatewayLedgerUnreachable
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: tallystick-gateway, instance: a}
+            exp_annotations:
+              summary: A gateway cannot reach the ledger and rejects all calls.
+              runbook: docs/operations/monitoring.md#gateway-cannot-serve
+  - name: TallystickGatewayJournalFull
+    interval: 30s
+    input_series:
+      - series: 'tallystick_gateway_journal_full{job="tallystick-gateway", instance="a"}'
+        values: 0 1x8
+      - series: 'tallystick_gateway_journal_full{job="tallystick-gateway", instance="b"}'
+        values: 0x9
+    alert_rule_test:
+      - {alertname: TallystickGatewayJournalFull, eval_time: 1m}
+      - alertname: TallystickGatewayJournalFull
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: tallystick-gateway, instance: a}
+            exp_annotations:
+              summary: A gateway cannot write its journal and rejects all calls.
+              runbook: docs/operations/monitoring.md#gateway-cannot-serve
+  - name: TallystickGatewayOverloaded
+    interval: 30s
+    input_series:
+      - series: 'tallystick_gateway_overloaded{job="tallystick-gateway", instance="a"}'
+        values: 0 1x16
+      - series: 'tallystick_gateway_overloaded{job="tallystick-gateway", instance="b"}'
+        values: 0x17
+    alert_rule_test:
+      - {alertname: TallystickGatewayOverloaded, eval_time: 5m}
+      - alertname: TallystickGatewayOverloaded
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: tallystick-gateway, instance: a}
+            exp_annotations:
+              summary: A gateway is overloaded and rejects new calls.
+              runbook: docs/operations/monitoring.md#gateway-cannot-serve
+  - name: TallystickGatewayErrors
+    interval: 30s
+    input_series:
+      - series: 'tallystick_gateway_answers_total{job="tallystick-gateway", instance="a", status="200"}'
+        values: 0+90x20
+      - series: 'tallystick_gateway_answers_total{job="tallystick-gateway", instance="a", status="502"}'
+        values: 0+10x20
+      - series: 'tallystick_gateway_answers_total{job="tallystick-gateway", instance="b", status="200"}'
+        values: 0+50x20
+      - series: 'tallystick_gateway_answers_total{job="tallystick-gateway", instance="b", status="402"}'
+        values: 0+49x20
+      - series: 'tallystick_gateway_answers_total{job="tallystick-gateway", instance="b", status="502"}'
+        values: 0+1x20
+    alert_rule_test:
+      - {alertname: TallystickGatewayErrors, eval_time: 4m}
+      - alertname: TallystickGatewayErrors
+        eval_time: 8m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: tallystick-gateway, instance: a}
+            exp_annotations:
+              summary: More than 5% of a gateway's responses are server errors.
+              runbook: docs/operations/monitoring.md#gateway-errors
+  - name: TallystickGatewayUncharged
+    interval: 30s
+    input_series:
+      - series: 'tallystick_gateway_uncharged{job="tallystick-gateway", instance="a"}'
+        values: 0x3 1x4
+      - series: 'tallystick_gateway_uncharged{job="tallystick-gateway", instance="b"}'
+        values: 0x8
+    alert_rule_test:
+      - {alertname: TallystickGatewayUncharged, eval_time: 1m}
+      - alertname: TallystickGatewayUncharged
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: tallystick-gateway, instance: a}
+            exp_annotations:
+              summary: The ledger has refused to charge a call that a gateway served.
+              runbook: docs/operations/monitoring.md#calls-not-charged
+  - name: TallystickBridgeDown
+    interval: 30s
+    input_series:
+      - series: 'up{job="tallystick-bridge", instance="a"}'
+        values: 1 0x10
+      - series: 'up{job="tallystick-bridge", instance="b"}'
+        values: 1x11
+    alert_rule_test:
+      - {alertname: TallystickBridgeDown, eval_time: 2m}
+      - alertname: TallystickBridgeDown
+        eval_time: 4m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: tallystick-bridge, instance: a}
+            exp_annotations:
+              summary: A relayer does not respond.
+              runbook: docs/operations/monitoring.md#relayer-down
+  - name: TallystickBridgeRouteClosed
+    interval: 30s
+    input_series:
+      - series: 'tallystick_bridge_open{job="tallystick-bridge", instance="a", route="r"}'
+        values: 1 0x16
+      - series: 'tallystick_bridge_open{job="tallystick-bridge", instance="b", route="r"}'
+        values: 1x17
+    alert_rule_test:
+      - {alertname: TallystickBridgeRouteClosed, eval_time: 5m}
+      - alertname: TallystickBridgeRouteClosed
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: tallystick-bridge, instance: a, route: r}
+            exp_annotations:
+              summary: A route makes no offers.
+              runbook: docs/operations/monitoring.md#route-closed
+  - name: TallystickBridgeFundsLow
+    interval: 30s
+    input_series:
+      - series: 'tallystick_bridge_room{job="tallystick-bridge", instance="a", route="r"}'
+        values: 3 2x36
+      - series: 'tallystick_bridge_room{job="tallystick-bridge", instance="b", route="r"}'
+        values: 3x37
+    alert_rule_test:
+      - {alertname: TallystickBridgeFundsLow, eval_time: 15m}
+      - alertname: TallystickBridgeFundsLow
+        eval_time: 17m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: tallystick-bridge, instance: a, route: r}
+            exp_annotations:
+              summary: A route can cover fewer than three payments of its maximum size.
+              runbook: docs/operations/monitoring.md#route-closed
+  - name: TallystickBridgePaymentStuck
+    interval: 30s
+    input_series:
+      - series: 'tallystick_bridge_oldest_seconds{job="tallystick-bridge", instance="a", route="r"}'
+        values: 5 90x10
+      - series: 'tallystick_bridge_oldest_seconds{job="tallystick-bridge", instance="b", route="r"}'
+        values: 5x11
+    alert_rule_test:
+      - {alertname: TallystickBridgePaymentStuck, eval_time: 2m}
+      - alertname: TallystickBridgePaymentStuck
+        eval_time: 4m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: tallystick-bridge, instance: a, route: r}
+            exp_annotations:
+              summary: A cross-ledger payment has been open for more than a minute.
+              runbook: docs/operations/monitoring.md#payment-stuck
+  - name: TallystickBridgeAlarm
+    interval: 30s
+    input_series:
+      - series: 'tallystick_bridge_alarms_total{job="tallystick-bridge", instance="a", kind="expired"}'
+        values: 0x3 1x4
+      - series: 'tallystick_bridge_alarms_total{job="tallystick-bridge", instance="b", kind="expired"}'
+        values: 0x8
+    alert_rule_test:
+      - {alertname: TallystickBridgeAlarm, eval_time: 1m}
+      - alertname: TallystickBridgeAlarm
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: tallystick-bridge, instance: a, kind: expired}
+            exp_annotations:
+              summary: A relayer has raised an alarm, and may have lost money.
+              runbook: docs/operations/monitoring.md#relayer-alarm

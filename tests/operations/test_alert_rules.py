@@ -6,6 +6,9 @@ from pathlib import Path
 
 import pytest
 
+from tallystick_bridge.metrics import GAUGES, Metrics, RouteMetrics
+from tallystick_ledger.records import ReturnReason
+
 
 def test_each_alert_has_a_runbook_a_test_and_documented_metrics(repository_root: Path) -> None:
     rules, tests, page = (
@@ -22,7 +25,30 @@ def test_each_alert_has_a_runbook_a_test_and_documented_metrics(repository_root:
     headings = {each.lower().replace(" ", "-") for each in re.findall(r"### (.+)", page)}
     assert len(links) == len(alerts) > 0
     assert set(links) <= headings
-    assert set(re.findall(r"tallystick_(\w+)", rules)) <= set(re.findall(r"`(\w+)", page))
+    for guide in ("gateway", "cross-ledger"):
+        page += (repository_root / f"docs/guides/{guide}.md").read_text()
+    metric = r"(?:tallystick_(?:gateway_|bridge_)?)"
+    assert set(re.findall(rf"{metric}(\w+)", rules)) <= set(re.findall(rf"`{metric}?(\w+)", page))
+
+
+def test_the_relayer_has_the_metrics_of_its_alerts_and_counts_from_zero(
+    repository_root: Path,
+) -> None:
+    metrics = Metrics()
+    route = RouteMetrics(metrics, "r")
+    route.set(**dict.fromkeys(GAUGES, 0))
+
+    def series() -> set[tuple[str, ...]]:
+        families = metrics.registry.collect()
+        return {(it.name, *it.labels.values()) for each in families for it in each.samples}
+
+    before = series()
+    for outcome in ("PAID", "REFUNDED", *(reason.name for reason in ReturnReason)):
+        route.ended(outcome)
+    route.arrived(1)
+    assert series() == before
+    rules = (repository_root / "deploy/prometheus/alerts.yml").read_text()
+    assert set(re.findall(r"tallystick_bridge_\w+", rules)) <= {name for name, *_ in before}
 
 
 @pytest.mark.operations
