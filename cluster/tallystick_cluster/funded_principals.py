@@ -170,7 +170,7 @@ def plan_population(
     """Signs the envelopes that create a unit, a set of payers, and the payers' accounts.
 
     Each account is issued `funds`. `principal` is the operator's, by default that of the first
-    operator in the genesis. The ledger must not require more than one operator's signature.
+    operator in the genesis.
     """
     owner = Party(operator.seed, principal or operator_principal(ledger_id, 0), b"")
     registration, making = owner.draft(ledger_id), owner.draft(ledger_id)

@@ -143,10 +143,7 @@ def prepare_ledger(
                 accounts_each=accounts_each,
             )
             for envelope in (each for group in plan.groups for each in group):
-                receipt = client.submit(envelope)
-                receipt.require_ok()
-                if receipt.missing_signatures:
-                    raise SetupFailedError("the setup needs the signatures of more operators")
+                client.submit(envelope).require_ok()
             endpoints = tuple(dict.fromkeys((*leaders, *client.endpoints)))
             target = Target(endpoints, ca_pem, client.genesis.encode())
         return LoadDirectory.write(directory, target, plan.population)
