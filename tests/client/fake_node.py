@@ -494,7 +494,7 @@ class FakeNode:
             state_digest=digest(state) if request.with_state_digest else b"",
             ledger_id=state.ledger_id,
             account_count=len(state.accounts),
-            version="fake",
+            version="0.2.0",
             rules_version=state.rules.version,
             newest_rules_version=max(self.newest_rules, state.rules.version),
             reference_window_ns=state.remembering().window_ns,

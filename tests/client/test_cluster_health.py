@@ -72,3 +72,14 @@ def test_status_checks_nodes_that_do_not_report_their_health(run: Run) -> None:
     assert (ran.exit_code, ran.json["problems"], ran.json["unchecked"]) == (0, [], [1, 2, 3])
     assert ran.json["quorum"] == {"ok": True, "voters": [1, 2, 3], "active": [1, 2, 3], "needed": 2}
     assert "nodes 1, 2, 3: not supported by the release" in run("status").out
+
+
+@pytest.mark.usefixtures("market")
+def test_a_current_node_without_a_health_response_fails_the_check(
+    run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A proxy may route only the ledger service."""
+    monkeypatch.setattr("tallystick.cli.support.cluster_health._WITHOUT_HEALTH", ())
+    ran = run("status", "--check", "--json")
+    assert ran.exit_code == 1
+    assert "could not be checked" in ran.json["problems"][0]

@@ -84,7 +84,7 @@ def test_a_backup_is_reported_by_auditors_only_and_survives_restarts(
         f'endpoints = {json.dumps(layout.endpoints)}\nca = "ca.pem"\ngenesis = "genesis.bin"\n'
     )
     blind = tallystick("status", "--check", "-p", home / "anonymous.toml", exit_code=1)
-    assert "Pass an OPERATE or AUDIT key" in blind
+    assert "OPERATE or AUDIT key is required" in blind
     assert "free disk" not in blind
 
 

@@ -90,7 +90,7 @@ def prepare_load(
             "--profile", "--cluster", help="The ledger's profile, or a cluster directory."
         ),
     ],
-    out: Annotated[Path, typer.Option(help="New directory in which to write Locust's files.")],
+    out: Annotated[Path, typer.Option(help="Directory in which to write Locust's files.")],
     key: Annotated[
         Path | None, typer.Option(help="An operator's key. Default: the profile's key.")
     ] = None,

@@ -132,8 +132,8 @@ def prepare_ledger(
             if ca_pem is None or client.genesis is None:
                 raise SetupFailedError(f"the profile {profile} must set ca and genesis")
             directory.mkdir(mode=0o700, parents=True, exist_ok=True)
-            if any(directory.iterdir()):
-                raise SetupFailedError(f"{directory} is not empty: choose a new directory")
+            for path in directory.glob("moved-*.json"):  # they concern the former accounts
+                path.unlink()
             leaders = [each.address for each in client.rules().nodes if each.role == "leader"]
             plan = plan_population(
                 client.ledger_id,

@@ -34,25 +34,29 @@ from tallystick_proto.v1 import monitoring_pb2 as pb
 READINESS_SERVICE: Final = "readiness"
 LAST_BACKUP_FILE: Final = "LAST_BACKUP"
 
+# How far a clock may be set back without the last backup being forgotten.
+_CLOCK_STEP_S: Final = 60
 _STOPPING: Final = "it is shutting down"
 _Status: Final = health_pb2.HealthCheckResponse
 
 
 class LastBackup:
-    """The time of the last reported backup, which a file in the node's directory preserves.
-
-    Attributes:
-        at_s: Unix seconds by the node's clock, or 0 if no backup has been reported.
-    """
+    """The time of the last reported backup, which a file in the node's directory preserves."""
 
     def __init__(self, directory: Path, clock_ns: Callable[[], int]) -> None:
         self._path, self._clock_ns = directory / LAST_BACKUP_FILE, clock_ns
         self._writing = asyncio.Lock()
-        self.at_s = 0
+        self._at_s = 0
         with suppress(OSError, ValueError):
-            self.at_s = int(self._path.read_bytes())
-        if not 0 <= self.at_s <= self._now_s():  # a future time would hide missing backups
-            self.at_s = 0
+            self._at_s = int(self._path.read_bytes())
+
+    @property
+    def at_s(self) -> int:
+        """Unix seconds by the node's clock, or 0 if no backup has been reported.
+
+        A time in the future is ignored, because it would hide missing backups.
+        """
+        return self._at_s if 0 <= self._at_s <= self._now_s() + _CLOCK_STEP_S else 0
 
     @property
     def age_s(self) -> int | None:
@@ -63,10 +67,14 @@ class LastBackup:
         async with self._writing:
             now_s = self._now_s()
             await asyncio.to_thread(replace_file, self._path, b"%d\n" % now_s)
-            self.at_s = now_s
+            self._at_s = now_s
 
     def _now_s(self) -> int:
         return self._clock_ns() // 1_000_000_000
+
+
+def _response(*, is_ready: bool) -> health_pb2.HealthCheckResponse:
+    return _Status(status=_Status.SERVING if is_ready else _Status.NOT_SERVING)
 
 
 class Health(health.aio.HealthServicer):
@@ -117,7 +125,6 @@ class Health(health.aio.HealthServicer):
     async def start(self) -> None:
         for name in ("", wire.SERVICE):
             await self.set(name, _Status.SERVING)
-        await self.set(READINESS_SERVICE, _Status.NOT_SERVING)
 
     def stop(self) -> None:
         """Makes the node unready permanently, and ends the background checks."""
@@ -136,7 +143,6 @@ class Health(health.aio.HealthServicer):
         """Returns why the node is not ready, or an empty string if it is."""
         reason = self._obstacle() or await self._confirm()
         self._is_ready = not reason
-        await self.set(READINESS_SERVICE, _Status.NOT_SERVING if reason else _Status.SERVING)
         return reason
 
     def check_from_thread(self) -> str:
@@ -154,15 +160,23 @@ class Health(health.aio.HealthServicer):
         self, request: health_pb2.HealthCheckRequest, context: Context
     ) -> health_pb2.HealthCheckResponse:
         if request.service == READINESS_SERVICE:
-            await self.check()
+            return _response(is_ready=not await self.check())
         return await super().Check(request, context)
 
     async def Watch(  # noqa: N802 - the RPC's name
         self, request: health_pb2.HealthCheckRequest, context: Context
     ) -> None:
-        if request.service == READINESS_SERVICE:
-            self.keep_checking()
-        await super().Watch(request, context)
+        if request.service != READINESS_SERVICE:
+            await super().Watch(request, context)
+            return
+        # The base class writes under a lock, so one watcher that does not read would block checks.
+        self.keep_checking()
+        sent = None
+        while True:
+            if sent is not self._is_ready:
+                sent = self._is_ready
+                await context.write(_response(is_ready=sent))
+            await asyncio.sleep(READY_CHECK_S)
 
     def details(self) -> pb.HealthDetails:
         peers = self.membership().others(self._identity.raft_id)

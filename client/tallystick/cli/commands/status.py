@@ -46,8 +46,8 @@ def status(
     leader = next((node["raft_id"] for node in answering if node["role"] == "leader"), None)
     keys = ("raft_id", "address", "role", "term", "commit_index", "next_sequence", "accounts")
     problems = list(health.problems(max_backup_hours * 3_600))
-    if check and any(probe.unchecked for probe in probes):
-        problems.append("Some nodes could not be checked. Pass an OPERATE or AUDIT key with -k.")
+    if check and (reasons := sorted({probe.unchecked for probe in probes} - {""})):
+        problems.append(f"Some nodes could not be checked: {'; '.join(reasons)}.")
     data: dict[str, Any] = {
         "ledger_id": client.ledger_id.hex(),
         "leader": leader,

@@ -21,6 +21,8 @@ from tallystick.reading.node_status import NodeStatus
 
 DAY_S: Final = 86_400
 _DEADLINE_S: Final = 5.0
+# The releases whose nodes do not report their health.
+_WITHOUT_HEALTH: Final = ("0.1.", "0.2.", "0.3.")
 # The same thresholds as in deploy/prometheus/alerts.yml.
 _MAX_LAG_ENTRIES: Final = 1_000
 _MIN_CERTIFICATE_S: Final = 30 * DAY_S
@@ -69,13 +71,12 @@ def _probe(client: Client, address: str, *, with_digest: bool) -> Probe:
         try:
             health = client.health(address, with_details=True, deadline_s=_DEADLINE_S)
         except (AccessDenied, ConfigurationError):
-            found = replace(found, unchecked="a registered OPERATE or AUDIT key is required")
+            found = replace(found, unchecked="a registered OPERATE or AUDIT key is required (-k)")
             health = client.health(address, deadline_s=_DEADLINE_S)
         return replace(found, health=health, not_ready=health.not_ready)
-    except ProtocolError:  # an earlier release
-        found = Probe(address, status)
     except TallystickError as error:
-        found = replace(found, unchecked=error.details.rstrip("."))
+        is_old = isinstance(error, ProtocolError) and status.version.startswith(_WITHOUT_HEALTH)
+        found = replace(found, unchecked="" if is_old else error.details.rstrip("."))
     try:
         client.status(address, linearizable=True, deadline_s=_DEADLINE_S)
     except TallystickError:

@@ -1,0 +1,37 @@
+"""A node's readiness and backup age cannot be stuck by a watcher or a clock."""
+
+import asyncio
+from pathlib import Path
+from unittest.mock import AsyncMock, Mock
+
+from grpc_health.v1.health_pb2 import HealthCheckRequest, HealthCheckResponse
+
+from tallystick_node.clients.health import READINESS_SERVICE, Health, LastBackup
+
+
+async def test_a_watcher_that_does_not_read_blocks_no_check() -> None:
+    health = Health(
+        Mock(raft_id=1),
+        Mock(read_index=AsyncMock()),
+        Mock(wait_for_index=AsyncMock()),
+        Mock(),
+        last_backup=Mock(),
+        membership=lambda: Mock(voters={1}),
+        metrics=Mock(),
+    )
+    request, stuck = HealthCheckRequest(service=READINESS_SERVICE), asyncio.Event()
+    watcher = asyncio.create_task(health.Watch(request, Mock(write=lambda _: stuck.wait())))
+    await asyncio.sleep(0.01)
+    response = await asyncio.wait_for(health.Check(request, Mock()), 5)
+    watcher.cancel()
+    health.stop()
+    assert response.status == HealthCheckResponse.SERVING
+
+
+async def test_a_backup_reported_under_a_wrong_clock_is_forgotten(tmp_path: Path) -> None:
+    clock = Mock(return_value=900_000 * 10**9)
+    last = LastBackup(tmp_path, clock)
+    await last.record()
+    assert (last.at_s, last.age_s) == (900_000, 0)
+    clock.return_value = 100_000 * 10**9
+    assert (last.at_s, last.age_s) == (0, None)
