@@ -23,11 +23,34 @@ def test_the_written_settings_are_read(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
+    ("hosts", "listeners"),
+    [
+        (["1=a", "2=b"], ["0.0.0.0:7701", "127.0.0.1:7601"] * 2),
+        (["1=[::1]:65535:1"], ["[::]:64635", "127.0.0.1:64935"]),
+        (
+            ["1=a:7401:7601", "2=a:7402:7701"],
+            ["0.0.0.0:7702", "127.0.0.1:7602", "0.0.0.0:7703", "127.0.0.1:7603"],
+        ),
+    ],
+)
+def test_all_ports_are_fixed_and_differ_on_one_host(
+    tmp_path: Path, hosts: list[str], listeners: list[str]
+) -> None:
+    places, found = read_places(hosts, []), []
+    for raft_id in places:
+        (tmp_path / CONFIG_FILE).write_text(settings(raft_id, places))
+        config = NodeConfig.load(tmp_path)
+        found += [config.listen_links, config.listen_metrics]
+    assert found == listeners
+
+
+@pytest.mark.parametrize(
     ("hosts", "told"),
     [
         (["node1"], "Invalid or duplicate --host value: 'node1'"),
         (["1=a", "1=b"], "Invalid or duplicate --host value: '1=b'"),
         (["1=a:7401"], "Invalid or duplicate --host value: '1=a:7401'"),
+        (["1=a:7401:65536"], "Invalid or duplicate --host"),
         (['1=a"'], "Invalid or duplicate --host"),
         (["1=a"], "has the nodes 1, 2, but --host names 1"),
     ],

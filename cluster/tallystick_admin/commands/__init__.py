@@ -8,6 +8,9 @@ _HERE: Final = "tallystick_admin.commands"
 
 COMMANDS: Final[Panels] = {
     "Operating nodes": {
+        "prepare": Entry(
+            f"{_HERE}.prepare:app", "Prepare a new ledger for several hosts.", "node", is_first=True
+        ),
         "genesis": Entry(f"{_HERE}.genesis:app", "Create or show a ledger's genesis file."),
         "backup": Entry(
             f"{_HERE}.backup:app", "Back up the log incrementally and verify it.", "node"

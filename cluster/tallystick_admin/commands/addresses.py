@@ -13,7 +13,11 @@ _HOST: Final = (
 )
 _PLACE: Final = re.compile(_HOST, re.ASCII)
 _PLACE_OF: Final = re.compile(r"(?P<raft_id>[0-9]{1,5})=(?P<place>.+)", re.ASCII)
-_CLIENT_PORT, _PEER_PORT = "7401", "7501"
+CLIENT_PORT, _PEER_PORT = "7401", "7501"
+MAX_PORT: Final = 65_535
+METRICS_HOST: Final = "127.0.0.1"
+# Distances from the client port. Nodes that share a host usually have consecutive client ports.
+_METRICS_OFFSET, _DIRECT_OFFSET = 200, 300
 
 
 @dataclass(frozen=True, slots=True)
@@ -24,12 +28,24 @@ class NodeAddresses:
     peer: str
 
 
+@dataclass(frozen=True, slots=True)
+class Ports:
+    """The ports on which a node listens. `direct` is for the SDK's direct TLS connections."""
+
+    client: int
+    peer: int
+    metrics: int
+    direct: int
+
+
 def read_place(text: str) -> NodeAddresses | None:
     """Parses `HOST` or `HOST:CLIENT_PORT:PEER_PORT`. Returns None if it is invalid."""
     found = _PLACE.fullmatch(text)
     if found is None:
         return None
-    ports = (found["client"] or _CLIENT_PORT, found["peer"] or _PEER_PORT)
+    ports = (found["client"] or CLIENT_PORT, found["peer"] or _PEER_PORT)
+    if not all(0 < int(port) <= MAX_PORT for port in ports):
+        return None
     return NodeAddresses(*(f"{found['host']}:{port}" for port in ports))
 
 
@@ -60,15 +76,46 @@ def read_places(hosts: Sequence[str], nodes: Sequence[int]) -> dict[int, NodeAdd
     return places
 
 
-def settings(raft_id: int, places: Mapping[int, NodeAddresses]) -> str:
-    """Returns the contents of `node.toml` for one node."""
-    client, peer = (
-        address.rpartition(":")[2] for address in (places[raft_id].client, places[raft_id].peer)
-    )
+def ports_of(places: Mapping[int, NodeAddresses]) -> dict[int, Ports]:
+    """Returns each node's ports, with metrics and direct ports that are unused on its host."""
+    taken = {
+        (host_of(address), port_of(address))
+        for place in places.values()
+        for address in (place.client, place.peer)
+    }
+
+    def unused(address: str, offset: int) -> int:
+        host, port = host_of(address), port_of(address) + offset
+        if port > MAX_PORT - _DIRECT_OFFSET:
+            port -= 4 * offset
+        while (host, port) in taken:
+            port += 1
+        taken.add((host, port))
+        return port
+
+    return {
+        raft_id: Ports(
+            port_of(place.client),
+            port_of(place.peer),
+            unused(place.client, _METRICS_OFFSET),
+            unused(place.client, _DIRECT_OFFSET),
+        )
+        for raft_id, place in sorted(places.items())
+    }
+
+
+def settings(
+    raft_id: int, places: Mapping[int, NodeAddresses], metrics_host: str = METRICS_HOST
+) -> str:
+    """Returns the contents of `node.toml` for one node, in which every port is fixed."""
+    ports = ports_of(places)[raft_id]
+    everywhere = "[::]" if places[raft_id].peer.startswith("[") else "0.0.0.0"  # noqa: S104
     lines = [
         f"raft_id = {raft_id}",
-        f'listen_client = "0.0.0.0:{client}"',
-        f'listen_peer = "0.0.0.0:{peer}"',
+        f'listen_client = "{everywhere}:{ports.client}"',
+        f'listen_peer = "{everywhere}:{ports.peer}"',
+        f'listen_links = "{everywhere}:{ports.direct}"',
+        f'listen_metrics = "{metrics_host}:{ports.metrics}"',
     ]
     for node, place in sorted(places.items()):
         lines += ["", f"[nodes.{node}]", f'client = "{place.client}"', f'peer = "{place.peer}"']
@@ -82,6 +129,10 @@ def host_of(address: str) -> str:
         return str(ip_address(host))
     except ValueError:
         return host
+
+
+def port_of(address: str) -> int:
+    return int(address.rpartition(":")[2])
 
 
 def is_loopback(host: str) -> bool:

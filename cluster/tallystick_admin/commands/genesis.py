@@ -30,7 +30,7 @@ app = typer.Typer(no_args_is_help=True, help="Create or show a ledger's genesis 
 
 _Json = Annotated[bool, typer.Option("--json", help="Print the result as one JSON object.")]
 _GENESIS_FILE = "genesis.bin"
-_ORIGIN = "tallystick.local/ledger"
+ORIGIN = "tallystick.local/ledger"
 
 
 class Template(StrEnum):
@@ -71,7 +71,7 @@ def new(
     ] = None,
     origin: Annotated[
         str, typer.Option(help="Public name of the ledger, using the characters a-z 0-9 . - /")
-    ] = _ORIGIN,
+    ] = ORIGIN,
     quorum: Annotated[
         int,
         typer.Option(
@@ -89,7 +89,7 @@ def new(
     """Create the genesis file of a new ledger. Its hash becomes the ledger's ID."""
     terms = Terms(
         origin=origin,
-        operators=tuple(_operator(each) for each in operator or ()),
+        operators=tuple(operator_key(each) for each in operator or ()),
         operator_quorum=quorum,
         rules_version=rules or NEWEST,
         max_lifetime_s=max_lifetime_s,
@@ -224,7 +224,8 @@ def _write(path: Path, content: bytes) -> None:
         raise CommandFailed(f"Failed to write {path}: {error.strerror}.") from error
 
 
-def _operator(text: str) -> PublicKey:
+def operator_key(text: str) -> PublicKey:
+    """Returns the public key for an `--operator` value, which is a hex key or a key file."""
     if len(text.strip()) == 2 * KEY_BYTES:
         try:
             return PublicKey(bytes.fromhex(text.strip()))

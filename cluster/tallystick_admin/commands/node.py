@@ -1,9 +1,9 @@
 """`tallystick node`: commands that set up, run and repair a node.
 
-The genesis lists the keys of all initial nodes, so setup takes three steps: `node keys` generates
-the keys and prints the entry for `genesis new`, `node init` installs the finished genesis, and
-`node run` starts the node. `node invite`, `join` and `admit` add a node to a running ledger
-(join.py).
+`node install` creates a node from the bundle that `tallystick prepare` wrote (prepare.py). The
+same can be done step by step: `node keys` generates the keys and prints the entry for `genesis
+new`, and `node init` installs the finished genesis. `node run` starts the node. `node invite`,
+`join` and `admit` add a node to a running ledger (join.py).
 """
 
 import asyncio
@@ -17,6 +17,7 @@ from tallystick.cli.support.output import CommandFailed, Report
 from tallystick.texts.text_files import write_text
 from tallystick_admin.commands.addresses import read_places, settings
 from tallystick_admin.commands.audit import open_store
+from tallystick_admin.commands.install import install, request, save_keys
 from tallystick_admin.commands.join import admit, invite, join, remove
 from tallystick_admin.commands.meet import meet
 from tallystick_admin.commands.recover import approve, recover
@@ -30,8 +31,7 @@ from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.membership import Membership
 from tallystick_node.admin.audit import NodeBlocks, write_log
-from tallystick_node.admin.key_backup import advice as advice_on
-from tallystick_node.admin.key_backup import keep
+from tallystick_node.admin.key_backup import try_keep
 from tallystick_node.admin.repair import Repaired, repair
 from tallystick_node.config import CONFIG_FILE, NodeConfig
 from tallystick_node.errors import DamagedLogError, NodeError
@@ -54,6 +54,10 @@ _NO_NEW_NODES = (
 )
 # Maximum number of repaired entries to list individually.
 _SHOWN = 10
+
+
+for _first in (install, request, save_keys):
+    app.command()(_first)
 
 
 @app.command()
@@ -86,7 +90,6 @@ def keys(
         credentials = pki.issue_node_certificate(ca, raft_id, now_ns=time.time_ns(), names=names)
         pki.write_node_credentials(directory / IDENTITY_DIRECTORY, credentials)
         ledger_key, cosigner_key = create_seeds(directory)
-        kept = keep(directory)
     except FileExistsError as error:
         raise CommandFailed(
             f"The node already has keys: {error.filename}.",
@@ -97,9 +100,11 @@ def keys(
         raise CommandFailed(f"Failed to create the keys: {reason_of(error)}.") from error
     parts = (credentials.transport_identity, ledger_key, cosigner_key)
     line = ":".join([str(raft_id), *(part.hex() for part in parts)])
-    Report({"raft_id": raft_id, "node": line, "kept": str(kept)}, line).print(as_json=as_json)
-    if not as_json:
-        typer.echo(advice_on(kept), err=True)
+    kept, advice = try_keep(directory)
+    data = {"raft_id": raft_id, "node": line, "kept": kept and str(kept)}
+    Report(data, line).print(as_json=as_json)
+    if kept is None or not as_json:
+        typer.echo(advice, err=True)
 
 
 app.command()(renew)
@@ -131,13 +136,15 @@ def init(
         incarnation = initialise(directory, content, raft_id)
         if text:
             write_text(directory / CONFIG_FILE, text, replace=False)
-        keep(directory)
     except NodeError as error:
         is_new = raft_id not in (_nodes_of(content) or [raft_id])
         advice = _NO_NEW_NODES if is_new else ("A node directory can be initialised only once.")
         raise CommandFailed(f"{error}.", advice=advice) from error
     except OSError as error:
         raise CommandFailed(f"{reason_of(error)}.") from error
+    kept, advice = try_keep(directory)
+    if kept is None:
+        typer.echo(advice, err=True)
     next_step = "run it" if text else "write its node.toml and run it"
     Report(
         {"directory": str(directory), "raft_id": raft_id, "incarnation": incarnation.hex()},

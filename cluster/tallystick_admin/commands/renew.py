@@ -17,7 +17,7 @@ from tallystick_admin.saved_keys import LedgerKeys
 from tallystick_cluster import pki
 from tallystick_cluster.commands.error_conversion import command_errors
 from tallystick_cluster.errors import ClusterError
-from tallystick_node.admin.key_backup import keep, keep_of
+from tallystick_node.admin.key_backup import keep_of, try_keep
 from tallystick_node.backups.files import Backup
 from tallystick_node.peers.certificates import is_good_certificate
 from tallystick_node.peers.identity import (
@@ -72,7 +72,9 @@ def renew(
                 raise CommandFailed(f"Failed to renew {path}: {error}.") from error
             # A key backup needs no key backup of its own.
             if node.is_dir() and ((node / INCARNATION_FILE).exists() or keep_of(node).exists()):
-                keep(node)
+                kept, advice = try_keep(node)
+                if kept is None:
+                    typer.echo(advice, err=True)
         renewed[str(path)] = pki.expires_on(certificate).isoformat()
     options.report(
         {"certificates": [{"file": path, "expires": day} for path, day in renewed.items()]},

@@ -52,15 +52,33 @@ def keep_of(directory: Path) -> Path:
     return directory.parent / KEEP_DIRECTORY / directory.name
 
 
-def keep(directory: Path) -> Path:
+def keep(directory: Path, copy: Path | None = None) -> Path:
     """Backs up a node's keys and configuration and returns the backup's path.
+
+    `copy` defaults to the node's place in `keep/`.
 
     Raises:
         OSError: The backup cannot be written.
     """
-    copy = keep_of(directory)
+    copy = copy or keep_of(directory)
     _copy(directory, copy, replace=True)
     return copy
+
+
+def try_keep(directory: Path) -> tuple[Path | None, str]:
+    """Backs up a node's keys if `keep/` is writable, which it is not next to a container's volume.
+
+    Returns:
+        The backup's path, or None if it could not be written, and advice for the operator.
+    """
+    try:
+        copy = keep(directory)
+    except OSError as error:
+        return None, (
+            f"Warning: the key backup {keep_of(directory)} cannot be written: {error.strerror}. "
+            f"Save the keys elsewhere: tallystick node save-keys {directory} BACKUP_DIRECTORY"
+        )
+    return copy, advice(copy)
 
 
 def refresh_certificates(directory: Path) -> None:

@@ -1,0 +1,100 @@
+"""The `node request`, `install` and `save-keys` commands, which run on a node's own host."""
+
+import time
+from contextlib import suppress
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from tallystick.cli.support.options import JsonOption
+from tallystick.cli.support.output import CommandFailed, Report
+from tallystick.errors import InvalidArgument
+from tallystick.texts.text_files import write_text
+from tallystick_admin.bundles import REQUEST_FILE, Bundle, KeyRequest
+from tallystick_cluster.commands.error_conversion import command_errors
+from tallystick_ledger.limits import MAX_NODES
+from tallystick_node.admin.key_backup import advice, keep, try_keep
+from tallystick_node.config import NodeConfig
+from tallystick_node.directory_sync import is_unused
+from tallystick_node.peers.identity import INCARNATION_FILE, NodeIdentity
+
+_Directory = Annotated[Path, typer.Argument(help="Data directory of the node.")]
+
+
+def request(
+    directory: _Directory,
+    raft_id: Annotated[
+        int,
+        typer.Option(
+            min=1, max=MAX_NODES, help="Raft ID of the node: its position among the ledger's hosts."
+        ),
+    ],
+    as_json: JsonOption = False,
+) -> None:
+    """Generate a founding node's keys on its own host, and a request for `tallystick prepare`."""
+    path = directory / REQUEST_FILE
+    with command_errors(directory):
+        if not is_unused(directory):
+            raise CommandFailed(f"{directory} is not empty: a node needs its own directory.")
+        write_text(path, KeyRequest.create(directory, raft_id, time.time_ns()).text)
+    Report(
+        {"raft_id": raft_id, "file": str(path)},
+        f"Send {path}, which contains no secrets, to whoever prepares the ledger. Install the "
+        f"bundle that you get back: tallystick node install node-{raft_id}.zip {directory}",
+    ).print(as_json=as_json)
+
+
+def install(
+    file: Annotated[Path, typer.Argument(help="Bundle written by `tallystick prepare`.")],
+    directory: _Directory,
+    as_json: JsonOption = False,
+) -> None:
+    """Create a founding node from its bundle, and delete the bundle.
+
+    Install a bundle only once. To replace a node's lost directory, use `node recover`.
+    """
+    with command_errors(directory):
+        bundle = Bundle.read(file)
+        bundle.install(directory)
+        (directory / REQUEST_FILE).unlink(missing_ok=True)
+    kept, warning = try_keep(directory)
+    if file.is_file() and not file.is_symlink():  # not a pipe, or /dev/stdin
+        with suppress(OSError):
+            file.unlink()
+    if file.is_file():
+        typer.echo(f"Warning: {file} was not deleted. Delete the bundle yourself.", err=True)
+    data = {
+        "directory": str(directory),
+        "raft_id": bundle.raft_id,
+        "ledger_id": bundle.genesis.ledger_id.hex(),
+        "fingerprint": bundle.fingerprint,
+        "kept": kept and str(kept),
+    }
+    Report(
+        data,
+        f"{directory} is node {bundle.raft_id}; run it. The ledger starts once all its nodes run. "
+        "Never install this bundle again: if the directory is lost, use `tallystick node recover`.",
+        [("ledger", bundle.genesis.ledger_id.hex()), ("fingerprint", bundle.fingerprint)],
+    ).print(as_json=as_json)
+    if kept is None or not (as_json or bundle.has_keys):
+        typer.echo(warning, err=True)
+
+
+def save_keys(
+    directory: _Directory,
+    target: Annotated[
+        Path | None,
+        typer.Argument(help="Directory for the key backup. Default: keep/ next to the node."),
+    ] = None,
+    as_json: JsonOption = False,
+) -> None:
+    """Write or update a node's key backup. The node may be running."""
+    with command_errors(directory):
+        NodeIdentity.load(directory, NodeConfig.load(directory).raft_id)
+        if target is not None and (target / INCARNATION_FILE).exists():
+            raise InvalidArgument(
+                f"{target} is a node's directory.", advice="Choose another directory."
+            )
+        copy = keep(directory, target)
+    Report({"kept": str(copy)}, advice(copy)).print(as_json=as_json)

@@ -1,0 +1,329 @@
+"""`tallystick prepare`: creates everything that a new ledger needs to run on several hosts.
+
+    DIR/tallystick.toml     the operator's profile, with ca.pem, genesis.bin and keys/operator.key
+    DIR/authority/          the certificate authority
+    DIR/node-N.zip          one bundle per host, for `node install` (bundles.py)
+    DIR/keep/node-N/        the key backup of each node whose keys were generated here
+    DIR/client/             a profile without secrets, for other clients
+    DIR/ports.txt           the ports to open in firewalls
+
+The files are built in a temporary folder and moved into place at the end, so a failed run leaves
+nothing behind.
+"""
+
+import os
+import re
+import tempfile
+import time
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from dataclasses import asdict, dataclass
+from pathlib import Path
+from typing import Annotated, Final
+
+import typer
+
+from tallystick.cli.support.options import JsonOption
+from tallystick.cli.support.output import Report, Table
+from tallystick.errors import InvalidArgument
+from tallystick.keys.keyfile import existing_or_new
+from tallystick.profile import FILE_NAME, KEYS_DIRECTORY, write_profile
+from tallystick.texts.text_files import write_text
+from tallystick_admin.bundles import CA_PATH, CERTIFICATE_PATH, Bundle, KeyRequest
+from tallystick_admin.commands.addresses import (
+    CLIENT_PORT,
+    METRICS_HOST,
+    NodeAddresses,
+    host_of,
+    port_of,
+    ports_of,
+    read_place,
+    settings,
+)
+from tallystick_admin.commands.genesis import ORIGIN, operator_key
+from tallystick_cluster import pki
+from tallystick_cluster.commands.error_conversion import command_errors
+from tallystick_cluster.commands.options import ReferenceDaysOption, RulesOption
+from tallystick_cluster.genesis_parameters import DEFAULT_REFERENCE_DAYS, Terms
+from tallystick_cluster.layout import AUTHORITY_DIRECTORY, OPERATOR_KEY_FILE
+from tallystick_ledger.errors import LedgerError
+from tallystick_ledger.rules import NEWEST
+from tallystick_node.admin.key_backup import KEEP_DIRECTORY, KEPT_FILES
+from tallystick_node.config import CONFIG_FILE
+from tallystick_node.directory_sync import is_unused, replace_file, sync_directory
+from tallystick_node.peers.identity import GENESIS_FILE
+
+app = typer.Typer()
+
+_PORTS_FILE: Final = "ports.txt"
+_CLIENT_DIRECTORY: Final = "client"
+_WITH_PORT: Final = re.compile(r"(?P<host>.+):(?P<port>[0-9]+)")
+_NODE_NAME: Final = re.compile(r"node-[0-9]+")
+_OPEN_TO: Final = {
+    "client": "clients",
+    "direct": "clients (optional; map it to the same port)",
+    "peer": "the other nodes",
+    "metrics": "Prometheus",
+}
+
+_Hosts = Annotated[
+    list[str],
+    typer.Option(
+        "--host",
+        help="Address at which the other nodes reach a node, as node1.example.org or "
+        "HOST:CLIENT_PORT:PEER_PORT. Repeat it for each node; the first is node 1.",
+    ),
+]
+_Public = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--public",
+        help="Address that clients use instead, as HOST or HOST:PORT. Give one for each node "
+        "behind NAT, or a single one for a load balancer.",
+    ),
+]
+_Requests = Annotated[
+    list[Path] | None,
+    typer.Option(
+        "--request",
+        help="File from `tallystick node request`, for a node that has its own keys. Repeatable.",
+    ),
+]
+_Operators = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--operator", help="Key file or hex public key of an additional operator. Repeatable."
+    ),
+]
+
+
+@dataclass(frozen=True, slots=True)
+class _Plan:
+    """The validated options. `public` has each node's address for clients."""
+
+    places: Mapping[int, NodeAddresses]
+    public: Mapping[int, str]
+    requests: Mapping[int, KeyRequest]
+    metrics_host: str
+    terms: Terms
+
+
+@app.command()
+def prepare(
+    directory: Annotated[
+        Path, typer.Argument(help="Directory to write. It must be empty or missing.")
+    ],
+    hosts: _Hosts,
+    public: _Public = None,
+    requests: _Requests = None,
+    operators: _Operators = None,
+    quorum: Annotated[
+        int, typer.Option(help="Number of operators that must sign ledger-wide changes.")
+    ] = 1,
+    origin: Annotated[
+        str, typer.Option(help="Public name of the ledger, using the characters a-z 0-9 . - /")
+    ] = ORIGIN,
+    metrics_host: Annotated[
+        str, typer.Option(help="Address on which nodes serve metrics. 0.0.0.0 is all interfaces.")
+    ] = METRICS_HOST,
+    reference_days: ReferenceDaysOption = None,
+    rules: RulesOption = None,
+    as_json: JsonOption = False,
+) -> None:
+    """Prepare a new ledger for several hosts.
+
+    Writes a bundle for each host, the operator's key and profile, a certificate authority, a client
+    profile and the list of ports.
+    """
+    places = {number: _place("--host", each) for number, each in enumerate(hosts, 1)}
+    terms = Terms(
+        origin=origin,
+        operators=tuple(map(operator_key, operators or ())),
+        operator_quorum=quorum,
+        rules_version=rules or NEWEST,
+        reference_days=reference_days or DEFAULT_REFERENCE_DAYS,
+    )
+    plan = _Plan(
+        places,
+        _public_addresses(public or (), places),
+        _read_requests(requests or (), len(places)),
+        _place("--metrics-host", metrics_host, f"{metrics_host}:1:1").client.rpartition(":")[0],
+        terms,
+    )
+    _check_addresses(plan)
+    with command_errors(directory):
+        if not is_unused(directory):
+            raise InvalidArgument(
+                f"{directory} is not empty.", advice="Choose a new directory for each ledger."
+            )
+        directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+        with tempfile.TemporaryDirectory(dir=directory) as unfinished:
+            try:
+                bundles = _write(Path(unfinished), plan)
+            except LedgerError as error:
+                raise InvalidArgument(f"Invalid genesis: {error}.") from error
+            for each in list(Path(unfinished).iterdir()):
+                each.rename(directory / each.name)
+        sync_directory(directory)
+    _report(directory, plan, bundles).print(as_json=as_json)
+
+
+def _place(option: str, text: str, full_form: str = "") -> NodeAddresses:
+    """Parses an option's value, or its `full_form` as HOST:CLIENT_PORT:PEER_PORT."""
+    place = read_place(full_form or text)
+    if place is None:
+        raise InvalidArgument(
+            f"Invalid {option} value: {text!r}.",
+            advice="Expected a host name, an IPv4 address or an IPv6 address in brackets, and "
+            "ports from 1 to 65535 in the form that --help shows.",
+        )
+    return place
+
+
+def _public_addresses(texts: Sequence[str], places: Mapping[int, NodeAddresses]) -> dict[int, str]:
+    if not texts:
+        return {raft_id: place.client for raft_id, place in places.items()}
+    addresses = []
+    for text in texts:
+        found = _WITH_PORT.fullmatch(text)
+        host, port = found.groups() if found else (text, CLIENT_PORT)
+        addresses.append(_place("--public", text, f"{host}:{port}:{port}").client)
+    if len(addresses) == 1:
+        return dict.fromkeys(places, addresses[0])
+    if len(addresses) != len(places) or len({*map(_normalized, addresses)}) != len(places):
+        raise InvalidArgument(
+            f"Invalid --public values for {len(places)} nodes: {', '.join(addresses)}.",
+            advice="Give a different address for each node, or a single one for a load balancer.",
+        )
+    return dict(zip(places, addresses, strict=True))
+
+
+def _read_requests(paths: Sequence[Path], node_count: int) -> dict[int, KeyRequest]:
+    requests: dict[int, KeyRequest] = {}
+    for path in paths:
+        request = KeyRequest.read(path)
+        if request.raft_id in requests or not 1 <= request.raft_id <= node_count:
+            why = "has another request" if request.raft_id in requests else "has no --host"
+            raise InvalidArgument(
+                f"{path} is for node {request.raft_id}, which {why}.",
+                advice="A node's --raft-id is its position among the --host options.",
+            )
+        requests[request.raft_id] = request
+    return requests
+
+
+def _normalized(address: str) -> tuple[str, int]:
+    return host_of(address), port_of(address)
+
+
+def _check_addresses(plan: _Plan) -> None:
+    """Rejects an address that is used twice, and a name that would identify another node."""
+    used = Counter(
+        _normalized(each) for place in plan.places.values() for each in (place.client, place.peer)
+    )
+    (host, port), count = used.most_common(1)[0]
+    if count > 1:
+        raise InvalidArgument(
+            f"Port {port} of {host} is used more than once.",
+            advice="Give nodes that share a host different ports: HOST:CLIENT_PORT:PEER_PORT.",
+        )
+    for raft_id in plan.places:
+        for name in _names(plan, raft_id):
+            if _NODE_NAME.fullmatch(name) and name != pki.node_name(raft_id):
+                raise InvalidArgument(
+                    f"Node {raft_id} cannot have the host name {name}, which identifies another "
+                    "node in certificates.",
+                    advice="Reorder the --host options, or use a fully qualified name.",
+                )
+
+
+def _names(plan: _Plan, raft_id: int) -> list[str]:
+    return [*pki.DEFAULT_NAMES, host_of(plan.places[raft_id].client), host_of(plan.public[raft_id])]
+
+
+def _write(directory: Path, plan: _Plan) -> dict[int, Bundle]:
+    """Writes all files and returns the bundles. Raises `LedgerError` for an invalid genesis."""
+    now_ns = time.time_ns()
+    backups = {each: directory / KEEP_DIRECTORY / pki.node_name(each) for each in plan.places}
+    requests = {
+        each: plan.requests.get(each) or KeyRequest.create(backups[each], each, now_ns)
+        for each in plan.places
+    }
+    operator = existing_or_new(directory / KEYS_DIRECTORY / OPERATOR_KEY_FILE, "operator")
+    nodes = [each.genesis_node for each in requests.values()]
+    genesis = plan.terms.genesis(os.urandom(32), nodes, operator.key.public_key).encode()
+    ca = pki.make_ca(now_ns=now_ns)
+    pki.write_ca(directory / AUTHORITY_DIRECTORY, ca)
+    bundles = {}
+    for raft_id, request in requests.items():
+        files = {
+            CONFIG_FILE: settings(raft_id, plan.places, plan.metrics_host).encode(),
+            GENESIS_FILE: genesis,
+            CA_PATH: ca.certificate_pem,
+            CERTIFICATE_PATH: pki.grant_certificate(
+                ca, raft_id, request.certificate, now_ns=now_ns, names=_names(plan, raft_id)
+            ),
+        }
+        if raft_id not in plan.requests:
+            Bundle(files).unpack(backups[raft_id], *files)
+            paths = {name: backups[raft_id] / name for name in KEPT_FILES}
+            files = {name: path.read_bytes() for name, path in paths.items() if path.exists()}
+        bundles[raft_id] = Bundle(files)
+        replace_file(_bundle_path(directory, raft_id), bundles[raft_id].encode(), is_private=True)
+    client = directory / _CLIENT_DIRECTORY
+    client.mkdir()
+    for each in (directory, client):
+        replace_file(each / GENESIS_FILE, genesis)
+        replace_file(each / pki.CA_CERTIFICATE_FILE, ca.certificate_pem)
+    inside = tuple(place.client for place in plan.places.values())
+    write_profile(
+        directory / FILE_NAME, endpoints=inside, key=f"{KEYS_DIRECTORY}/{OPERATOR_KEY_FILE}"
+    )
+    write_profile(client / FILE_NAME, endpoints=tuple(dict.fromkeys(plan.public.values())))
+    write_text(directory / _PORTS_FILE, _port_list(plan))
+    return bundles
+
+
+def _bundle_path(directory: Path, raft_id: int) -> Path:
+    return directory / f"{pki.node_name(raft_id)}.zip"
+
+
+def _port_list(plan: _Plan) -> str:
+    """Returns a tab-separated table of all TCP ports and who needs to reach them."""
+    lines = ["node\thost\tTCP port\tpurpose\topen it to"]
+    for raft_id, ports in ports_of(plan.places).items():
+        address, public = plan.places[raft_id].client, plan.public[raft_id]
+        for purpose, port in asdict(ports).items():
+            who = _OPEN_TO[purpose]
+            if purpose == "client" and public != address:
+                who += f", forwarded from {public}"
+            if purpose == "metrics":
+                who += f" (listens on {plan.metrics_host})"
+            lines.append(f"{raft_id}\t{host_of(address)}\t{port}\t{purpose}\t{who}")
+    return "\n".join(lines) + "\n"
+
+
+def _report(directory: Path, plan: _Plan, bundles: Mapping[int, Bundle]) -> Report:
+    ports, ledger_id = ports_of(plan.places), bundles[1].genesis.ledger_id.hex()
+    nodes = [
+        {
+            "raft_id": raft_id,
+            "host": host_of(plan.places[raft_id].client),
+            "bundle": str(_bundle_path(directory, raft_id)),
+            "has_keys": bundle.has_keys,
+            "fingerprint": bundle.fingerprint,
+            "ports": asdict(ports[raft_id]),
+        }
+        for raft_id, bundle in bundles.items()
+    ]
+    rows = [
+        [str(node[key]) for key in ("raft_id", "host", "bundle", "fingerprint")] for node in nodes
+    ]
+    return Report(
+        {"directory": str(directory), "ledger_id": ledger_id, "nodes": nodes},
+        f"Open the ports in {directory / _PORTS_FILE}. Move each bundle to its host over a secure "
+        "channel, and run `tallystick node install BUNDLE DIRECTORY` there. Keep everything in "
+        f"{directory} secret except {_CLIENT_DIRECTORY}/, which is the profile for clients.",
+        [("ledger", ledger_id)],
+        table=Table(("node", "host", "bundle", "fingerprint"), rows),
+    )

@@ -1,0 +1,263 @@
+"""`tallystick prepare` writes bundles, and `node install` turns each into a node, once."""
+
+import errno
+import json
+import os
+import shutil
+import subprocess
+import sys
+import zipfile
+from collections.abc import Iterator
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+from tests.cluster.nodes import until
+from typer.testing import CliRunner
+
+from tallystick.cli import app
+from tallystick.errors import TallystickError
+from tallystick.profile import load_profile
+from tallystick_cluster import pki
+from tallystick_cluster.layout import free_addresses
+from tallystick_node.admin import key_backup
+from tallystick_node.config import NodeConfig
+from tallystick_node.fatal_errors import ExitCode
+from tallystick_node.peers.identity import NodeIdentity
+
+THREE = "--host a.example --host b.example --host c.example"
+
+
+@pytest.fixture(autouse=True)
+def in_empty_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+
+
+def run(line: str) -> dict:
+    done = CliRunner().invoke(app, [*line.split(), "--json"])
+    assert done.exit_code == 0, done.output
+    return json.loads(done.stdout)
+
+
+def error_of(line: str) -> str:
+    with pytest.raises(TallystickError) as caught:
+        CliRunner().invoke(app, line.split(), catch_exceptions=False)
+    return str(caught.value)
+
+
+def files_in(directory: str) -> dict[Path, bytes]:
+    return {each: each.read_bytes() for each in Path(directory).rglob("*") if each.is_file()}
+
+
+@pytest.mark.parametrize(
+    ("public", "endpoints", "name"),
+    [
+        ("", ("a.example:7401", "b.example:7401", "c.example:7401"), "b.example"),
+        ("--public LB.example", ("LB.example:7401",), "lb.example"),
+        ("--public x:1 --public [::2]:2 --public x:3", ("x:1", "[::2]:2", "x:3"), "::2"),
+    ],
+)
+def test_clients_get_the_public_addresses(public: str, endpoints: tuple, name: str) -> None:
+    run(f"prepare ledger {THREE} {public}")
+    client = load_profile("ledger/client")
+    assert (client.endpoints, client.key) == (endpoints, None)
+    assert client.read_ledger_id() == load_profile("ledger").read_ledger_id()
+    names = pki.names_in(Path("ledger/keep/node-2/identity/node.pem").read_bytes())
+    assert set(names) == {"node-2", *pki.DEFAULT_NAMES, "b.example", name}
+    rows = [line.split("\t") for line in Path("ledger/ports.txt").read_text().splitlines()]
+    assert [row[2] for row in rows if row[1] == "b.example"] == ["7401", "7501", "7601", "7701"]
+    for path, content in files_in("ledger").items():
+        if b"PRIVATE KEY" in content or path.suffix in {".key", ".seed"}:
+            assert not path.stat().st_mode & 0o077, path
+
+
+@pytest.mark.parametrize(
+    ("options", "message"),
+    [
+        ("--host a:1", "Invalid --host value: 'a:1'"),
+        ("--host *.example", "Invalid --host value"),
+        ("--host a --host A", "Port 7401 of a is used more than once"),
+        ("--host node-2 --host node-1", "Node 1 cannot have the host name node-2"),
+        (f"{THREE} --public node-1", "Node 2 cannot have the host name node-1"),
+        (f"{THREE} --public x --public y", "Invalid --public values for 3 nodes"),
+        (f"{THREE} --public x --public y --public X", "Invalid --public values for 3 nodes"),
+        (f"{THREE} --public x:0", "Invalid --public value: 'x:0'"),
+        (f"{THREE} --metrics-host x:9", "Invalid --metrics-host value"),
+        (f"{THREE} --quorum 2", "Invalid genesis"),
+        (f"{THREE} --request missing.json", "missing.json"),
+    ],
+)
+def test_invalid_options_leave_no_files(options: str, message: str) -> None:
+    assert message in error_of(f"prepare ledger {options}")
+    assert not files_in(".")
+
+
+def test_a_ledger_is_never_overwritten() -> None:
+    Path("ledger/lost+found").mkdir(parents=True)
+    run("prepare ledger --host a")
+    before = files_in("ledger")
+    assert "ledger is not empty" in error_of("prepare ledger --host a")
+    assert files_in("ledger") == before
+
+
+@pytest.mark.thorough
+def test_a_bundle_is_installed_once_on_a_new_volume() -> None:
+    (prepared,) = run("prepare ledger --host a")["nodes"]
+    shutil.copy("ledger/node-1.zip", "copy.zip")
+    Path("volume/lost+found").mkdir(parents=True)
+    installed = run("node install ledger/node-1.zip volume")
+    assert installed["fingerprint"] == prepared["fingerprint"]
+    assert not Path("ledger/node-1.zip").exists()
+    NodeIdentity.load(Path("volume"), NodeConfig.load(Path("volume")).raft_id)
+    before = files_in("volume")
+    assert "already installed" in error_of("node install copy.zip volume")
+    assert files_in("volume") == before
+    assert "is not empty" in error_of("node install copy.zip ledger/authority")
+
+
+def test_a_damaged_or_foreign_bundle_writes_nothing() -> None:
+    run("prepare ledger --host a")
+    content = Path("ledger/node-1.zip").read_bytes()
+    for bad in (b"", content[:-30], content.replace(b"raft_id", b"raft_ID")):
+        Path("bad.zip").write_bytes(bad)
+        assert "is not a node bundle" in error_of("node install bad.zip node")
+    assert not Path("node").exists()
+    with zipfile.ZipFile("ledger/node-1.zip", "a") as archive:
+        for name in ("../outside", "identity/other", "db/SYNCED"):
+            archive.writestr(name, "unwanted")
+    run("node install ledger/node-1.zip node")
+    assert b"unwanted" not in files_in(".").values()
+
+
+@pytest.mark.thorough
+def test_a_founder_sends_and_receives_no_secrets() -> None:
+    run("node request founder --raft-id 2")
+    run("node request other --raft-id 2")
+    request = "--request founder/request.json"
+    assert "has no --host" in error_of(f"prepare ledger --host a {request}")
+    assert "has another request" in error_of(f"prepare ledger {THREE} {request} {request}")
+    Path("bad.json").write_text(Path("founder/request.json").read_text().replace("MII", "MIJ"))
+    assert "is not a key request" in error_of(f"prepare ledger {THREE} --request bad.json")
+    run(f"prepare ledger {THREE} {request}")
+    sent = Path("founder/request.json").read_bytes() + b"".join(files_in("ledger").values())
+    for name in ("node-key.pem", "ledger.seed", "cosigner.seed"):
+        secret = Path("founder/identity", name).read_bytes()
+        assert secret not in sent
+        assert secret.hex().encode() not in sent
+    assert "has the keys of node 2" in error_of("node install ledger/node-2.zip empty")
+    before = files_in("other")
+    assert "do not match those of node 2" in error_of("node install ledger/node-2.zip other")
+    assert "founder is not empty" in error_of("node install ledger/node-1.zip founder")
+    assert files_in("other") == before
+    run("node install ledger/node-2.zip founder")
+    assert "b.example" in pki.names_in(Path("keep/founder/identity/node.pem").read_bytes())
+
+
+@pytest.mark.thorough
+def test_a_read_only_parent_only_causes_a_warning(monkeypatch: pytest.MonkeyPatch) -> None:
+    run("prepare ledger --host a")
+
+    def read_only(*_: object) -> None:  # permissions would not stop root
+        raise OSError(errno.EROFS, os.strerror(errno.EROFS))
+
+    line = run("node keys other --raft-id 1 --authority ca")["node"]
+    run(f"genesis new genesis.bin --operator ledger/keys/operator.key --node {line}")
+    monkeypatch.setattr(key_backup, "keep", read_only)
+    for command in (
+        "node install ledger/node-1.zip node",
+        "node renew node --authority ledger/authority",
+        "node keys third --raft-id 1 --authority ca",
+        "node init other --raft-id 1 --genesis genesis.bin --host 1=a",
+    ):
+        done = CliRunner().invoke(app, command.split())
+        assert done.exit_code == 0, done.output
+        assert "Read-only file system. Save the keys elsewhere" in done.stderr
+    run("node save-keys node stick")
+    saved = {str(path.relative_to("stick")) for path in files_in("stick")}
+    assert saved == set(key_backup.KEPT_FILES) - {"nodes.bin"}
+    assert "is a node's directory" in error_of("node save-keys node other")
+
+
+class Hosts(ExitStack):
+    """Runs nodes that were prepared for several hosts, on loopback."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.addresses = {raft_id: free_addresses(2) for raft_id in (1, 2, 3)}
+        self.processes: dict[int, subprocess.Popen[bytes]] = {}
+
+    @property
+    def options(self) -> str:
+        pairs = self.addresses.values()
+        return " ".join(f"--host {client}:{peer.rpartition(':')[2]}" for client, peer in pairs)
+
+    def start(self, *raft_ids: int) -> None:
+        for raft_id in raft_ids:
+            client, peer = self.addresses[raft_id]
+            listen = {"CLIENT": client, "PEER": peer, "LINKS": "127.0.0.1:0", "METRICS": ""}
+            variables = {f"TALLYSTICK_LISTEN_{name}": value for name, value in listen.items()}
+            command = [sys.executable, "-m", "tallystick_node", f"{raft_id}/node"]
+            with Path(f"{raft_id}.log").open("wb") as log:
+                process = subprocess.Popen(command, env=os.environ | variables, stderr=log)
+            self.callback(process.wait)
+            self.callback(process.kill)
+            self.processes[raft_id] = process
+        for raft_id in raft_ids:
+            until(lambda each=raft_id: '"serving"' in Path(f"{each}.log").read_text(), "a start")
+
+    def lose(self, *raft_ids: int) -> None:
+        for raft_id in raft_ids:
+            self.processes[raft_id].kill()
+            self.processes[raft_id].wait()
+            shutil.rmtree(f"{raft_id}/node")
+
+
+@pytest.fixture
+def hosts(monkeypatch: pytest.MonkeyPatch) -> Iterator[Hosts]:
+    """A running ledger with the principal alice. Node 2 has created its own keys."""
+    monkeypatch.setenv("TALLYSTICK_PROFILE", "ledger")
+    with Hosts() as made:
+        run("node request 2/node --raft-id 2")
+        run(f"prepare ledger {made.options} --request 2/node/request.json")
+        for raft_id in made.addresses:
+            shutil.copy(f"ledger/node-{raft_id}.zip", "sent.zip")
+            run(f"node install sent.zip {raft_id}/node")
+        for path in (Path("1"), *Path("1").rglob("*")):  # what Kubernetes' fsGroup does
+            path.chmod(path.stat().st_mode | (0o2770 if path.is_dir() else 0o660))
+        made.start(1, 2, 3)
+        run("principal new alice")
+        yield made
+
+
+@pytest.mark.cluster
+@pytest.mark.thorough
+def test_two_nodes_installed_again_cannot_outvote_the_third(hosts: Hosts) -> None:
+    hosts.lose(1, 3)
+    hosts.processes[2].terminate()
+    hosts.processes[2].wait()
+    for raft_id in (1, 3):
+        run(f"node install ledger/node-{raft_id}.zip {raft_id}/node")
+    hosts.start(1, 3)
+    for raft_id in (1, 3):
+        log = Path(f"{raft_id}.log")
+        until(lambda log=log: "older_copy" in log.read_text(), "the wait for all peers")
+    assert run("status")["leader"] is None
+    hosts.start(2)
+    assert [hosts.processes[each].wait(60) for each in (1, 3)] == [ExitCode.REFUSED] * 2
+
+
+@pytest.mark.cluster
+@pytest.mark.thorough
+def test_the_key_backups_recover_a_node_and_restore_the_ledger(hosts: Hosts) -> None:
+    run("key add auditor --scope audit")
+    run("backup backup -k auditor")
+    hosts.lose(3)
+    run("node recover 3/node --keep ledger/keep/node-3 --key ledger/keys/operator.key")
+    hosts.start(3)
+    hosts.lose(1, 2, 3)
+    shutil.rmtree("1/keep")
+    shutil.copytree("ledger/keep/node-1", "1/node")
+    run("restore backup --decide -k ledger/keys/operator.key --yes")
+    run("restore backup 1/node 2/node 3/node")
+    hosts.start(1, 2, 3)
+    run("unit new USD --issuer alice")
