@@ -1,7 +1,7 @@
 """`tallystick gateway`: creates and runs a gateway, and manages its API keys."""
 
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import asdict
 from pathlib import Path
 from typing import Annotated, Final
@@ -22,7 +22,9 @@ from tallystick.cli.support.formatting import counted, moment
 from tallystick.cli.support.options import AmountArgument, AmountOptions, JsonOption, Options
 from tallystick.cli.support.output import Report, Table
 from tallystick.errors import InvalidArgument
-from tallystick.texts.address_book import load_book
+from tallystick.profile import FILE_NAME as PROFILE_FILE
+from tallystick.profile import find_profile, load_profile, members_path, write_profile
+from tallystick.texts.address_book import UnitEntry, load_book
 from tallystick.texts.amounts import format_amount, parse_amount
 from tallystick.texts.hexadecimal import digits_of
 from tallystick.texts.settings_files import Address, Section, checked
@@ -46,6 +48,7 @@ _KEEP_IT: Final = "Keep it: it is not stored, and not shown again."
 
 class _Listen(Section):
     listen: Address
+    metrics: Address | None
 
 
 @app.command()
@@ -69,6 +72,15 @@ def init(
         int, typer.Option(help="Most output tokens of a response; 0 for embeddings.")
     ] = 4096,
     listen: Annotated[str, typer.Option(help="The address for clients.")] = "127.0.0.1:8080",
+    metrics: Annotated[str | None, typer.Option(help="The address for Prometheus.")] = None,
+    standalone: Annotated[
+        bool,
+        typer.Option(
+            "--standalone",
+            help="Copy the profile, without its keys, into the gateway's directory, so that a "
+            "service or container needs no other files.",
+        ),
+    ] = False,
 ) -> None:
     """Create a gateway with its own account. Requires the provider's OWNER key (-k)."""
     if bool(model) == bool(price_list) or (price and price_list):
@@ -84,22 +96,54 @@ def init(
         most = max_output if priced is None or "output" in priced else 0  # an embedding model
         said = {"upstream": upstream, "max_output": most, "prices": priced}
         routes[each] = checked(Route, said, "The options")
-    checked(_Listen, {"listen": listen}, "The options")
+    checked(_Listen, {"listen": listen, "metrics": metrics}, "The options")
     with options.session(sends=True) as opened:
+        if standalone:
+            _copy_profile(options, directory, opened.book.units)
         settings = setup.open_gateway(
             opened.client,
             directory,
             unit=unit,
             owner=opened.client.signer,
             routes=routes,
-            profile=opened.directory,
+            profile=directory if standalone else opened.directory,
             listen=listen,
+            metrics=metrics,
         )
         setup.note_account(opened.book, settings)
     options.report(
         {"dir": str(directory), "account": settings.account},
         f"Created {directory / FILE_NAME}. Next: an API key, then `tallystick gateway run`.",
     )
+
+
+def _copy_profile(options: Options, directory: Path, units: Mapping[str, UnitEntry]) -> None:
+    """Writes the profile's public parts and its units into a new gateway's directory."""
+    profile, file = load_profile(options.profile), find_profile(options.profile)
+    genesis, authorities = profile.read_genesis(), profile.trusted()
+    if genesis is None:
+        raise ConfigurationError(
+            "--standalone requires the genesis file.", advice="Add `genesis` to the profile."
+        )
+    if (directory / FILE_NAME).exists():
+        return  # `open_gateway` reports it
+    if file is not None and file.parent.resolve() == directory.resolve():
+        raise InvalidArgument(
+            f"--standalone would overwrite the profile in {directory}.",
+            advice="Choose another --dir.",
+        )
+    directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+    (directory / "genesis.bin").write_bytes(genesis.encode())
+    if authorities is not None:
+        (directory / "ca.pem").write_bytes(authorities)
+    members = members_path(file, genesis)
+    if members is not None and members.exists():
+        (directory / members.name).write_bytes(members.read_bytes())
+    book = load_book(directory)
+    book.units |= units
+    book.save()
+    ca = None if authorities is None else "ca.pem"
+    write_profile(directory / PROFILE_FILE, endpoints=profile.endpoints, ca=ca)
 
 
 @app.command()

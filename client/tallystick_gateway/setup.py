@@ -49,6 +49,7 @@ def open_gateway(
     routes: Mapping[str, Route],
     profile: Path | None = None,
     listen: str = "127.0.0.1:8080",
+    metrics: str | None = None,
 ) -> Settings:
     """Creates the directory of a new gateway, with its account, its keys and `gateway.toml`.
 
@@ -60,6 +61,7 @@ def open_gateway(
         routes: What it sells, by the names that clients use.
         profile: The ledger's profile; None for the default locations.
         listen: The address for clients.
+        metrics: The address for Prometheus; None for no metrics.
 
     Raises:
         ConfigurationError: There is a gateway already, or a setting is wrong.
@@ -85,6 +87,7 @@ def open_gateway(
         profile=None if profile is None else profile.resolve(),
         price_key=Path(PRICE_KEY) if is_priced else None,
         listen=listen,
+        metrics=metrics,
         routes=dict(routes),
     )
     register_names(client, settings, owner)
@@ -191,6 +194,8 @@ def issue_mandated_key(
 def _as_toml(settings: Settings) -> str:
     """Serializes settings. JSON's strings, numbers and arrays are valid TOML."""
     said = settings.model_dump(mode="json", exclude_defaults=True, exclude={"directory", "routes"})
+    if settings.profile == settings.directory.resolve():
+        said["profile"] = "."  # a container may mount the directory at another path
     lines = [f"{name} = {json.dumps(value)}" for name, value in said.items()]
     for name, route in settings.routes.items():
         lines += ["", f"[routes.{json.dumps(name, ensure_ascii=False)}]"]
