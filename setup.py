@@ -11,6 +11,8 @@ import shutil
 import subprocess
 import sys
 import sysconfig
+from contextlib import suppress
+from pathlib import Path
 
 from setuptools import setup
 from setuptools.errors import CompileError
@@ -20,6 +22,11 @@ QUICK_SIGNING_FROM = (1, 89)
 ADVICE = """\
 The Rust part of Tallystick could not be compiled; cargo gives the reason above.
 Only nodes need it: to install the SDK without it, set TALLYSTICK_CORE=no."""
+NO_NODE = """
+WARNING: No Tallystick node was built, because cargo or a C compiler is missing. The SDK works,
+but the extras [node] and [cluster] do not. To get a node, install Rust (https://rustup.rs) and a
+C compiler, and repeat the installation with --force-reinstall --no-cache-dir.
+"""
 
 
 class BuildCore(build_rust):
@@ -62,6 +69,14 @@ def with_core() -> bool:
     return wanted == "yes" or (not wanted and can_compile())
 
 
+def warn_of_missing_node() -> None:
+    """Writes the warning to the terminal too, because pip hides a successful build's output."""
+    sys.stderr.write(NO_NODE)
+    if not sys.stderr.isatty():
+        with suppress(OSError):  # there is no terminal
+            Path("/dev/tty").write_text(NO_NODE, encoding="utf-8")
+
+
 if with_core():
     # Build one abi3 wheel for Python 3.11 and later, matching core/Cargo.toml. Free-threaded Python
     # has no limited API, and setuptools rejects such a wheel there.
@@ -81,4 +96,6 @@ if with_core():
         options={"bdist_wheel": {"py_limited_api": "cp311"}} if has_limited_api else {},
     )
 else:
+    if not os.environ.get("TALLYSTICK_CORE") and {"bdist_wheel", "editable_wheel"} & {*sys.argv}:
+        warn_of_missing_node()
     setup()

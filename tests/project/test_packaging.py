@@ -106,6 +106,25 @@ def test_wheel_without_the_core_is_for_any_platform(wheels: dict[str, str]) -> N
     assert wheels["plain"].endswith("-py3-none-any.whl")
 
 
+@pytest.mark.parametrize(("core", "warnings"), [("", 1), ("no", 0)])
+def test_a_build_without_cargo_warns_on_the_terminal(
+    build: Build, tmp_path: Path, core: str, warnings: int
+) -> None:
+    """pip captures the build's output and hides it, so only the terminal reaches the user."""
+    screen, terminal = os.openpty()
+    attach = f"import os; os.setsid(); os.open({os.ttyname(terminal)!r}, os.O_RDWR); "
+    try:
+        assert build("build_wheel", tmp_path, core=core, before=attach).returncode == 0
+        os.write(terminal, b"end")
+        shown = b""
+        while not shown.endswith(b"end"):
+            shown += os.read(screen, 4096)
+    finally:
+        os.close(screen)
+        os.close(terminal)
+    assert shown.count(b"No Tallystick node was built") == warnings
+
+
 def test_a_core_that_does_not_compile_ends_the_installation(build: Build, tmp_path: Path) -> None:
     programs = fake_cargo.install(tmp_path / "bin", failure="error[E0308]: mismatched types")
     built = build("build_wheel", programs)

@@ -47,8 +47,8 @@ def not_installed(subject: str, error: ModuleNotFoundError, extra: str) -> Confi
         else "reinstall Tallystick from source."
     )
     return ConfigurationError(
-        f"{subject} needs Tallystick's Rust extension, which is not installed: cargo or a C "
-        "linker was missing at build time.",
+        f"{subject} needs Tallystick's Rust extension, which is not installed. No node was "
+        "built, because cargo or a C linker was missing at build time.",
         advice=f"Install Rust (https://rustup.rs) and a C compiler, then {then}",
     )
 
