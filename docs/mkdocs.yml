@@ -72,6 +72,7 @@ nav:
       - guides/demo.md
   - Operations:
       - operations/deploy.md
+      - operations/containers.md
       - operations/membership.md
       - operations/upgrade.md
       - operations/backup.md

@@ -1,0 +1,100 @@
+# Three nodes, the gateway behind a TLS proxy, and Prometheus, on one machine.
+# docs/operations/containers.md has the commands that set it up.
+name: tallystick
+
+x-tallystick: &tallystick
+  image: ${IMAGE:-tallystick}
+  user: ${RUN_AS:?set RUN_AS to the owner of ./data, as UID:GID}
+  working_dir: /data
+  init: true
+  read_only: true
+  tmpfs: [/tmp]
+  cap_drop: [ALL]
+  security_opt: ["no-new-privileges:true"]
+
+# Docker would create a missing directory for root, and the services could not write to it.
+x-data: &data {type: bind, target: /data, bind: {create_host_path: false}}
+
+x-node: &node
+  <<: *tallystick
+  command: [python, -m, tallystick_node, /data/node]
+  environment:
+    TALLYSTICK_LISTEN_METRICS: 0.0.0.0:7601
+    TALLYSTICK_WORK__NODES_PER_MACHINE: "3"
+  healthcheck:
+    test:
+      - CMD
+      - python
+      - -c
+      - import urllib.request as r; r.urlopen("http://127.0.0.1:7601/ready", timeout=5)
+    start_period: 5m
+  restart: unless-stopped
+  stop_grace_period: 90s
+  ulimits: {nofile: 9984}
+
+services:
+  # Runs one command with the operator's files: docker compose run --rm admin status
+  admin:
+    <<: *tallystick
+    build: {context: .., dockerfile: deploy/Dockerfile}
+    profiles: [admin]
+    entrypoint: [tallystick]
+    environment: {TALLYSTICK_PROFILE: /data/ledger}
+    volumes: [{<<: *data, source: ./data}]
+
+  node-1:
+    <<: *node
+    ports: ["${PUBLISH_ON:-127.0.0.1}:7401:7401"]
+    volumes: [{<<: *data, source: ./data/node-1}]
+
+  node-2:
+    <<: *node
+    ports: ["${PUBLISH_ON:-127.0.0.1}:7402:7401"]
+    volumes: [{<<: *data, source: ./data/node-2}]
+
+  node-3:
+    <<: *node
+    ports: ["${PUBLISH_ON:-127.0.0.1}:7403:7401"]
+    volumes: [{<<: *data, source: ./data/node-3}]
+
+  gateway:
+    <<: *tallystick
+    command: [tallystick, gateway, run, --dir, /data]
+    extra_hosts: ["host.docker.internal:host-gateway"]
+    healthcheck:
+      test:
+        - CMD
+        - python
+        - -c
+        - import urllib.request as r; r.urlopen("http://127.0.0.1:8080/ready", timeout=5)
+      start_period: 5m
+    restart: unless-stopped
+    stop_grace_period: 60s
+    volumes: [{<<: *data, source: ./data/gateway}]
+
+  proxy:
+    image: docker.io/library/caddy:2
+    entrypoint: [caddy]
+    command: [run, --config, /settings/Caddyfile, --adapter, caddyfile]
+    environment:
+      GATEWAY_HOST: ${GATEWAY_HOST:-localhost}
+      XDG_CONFIG_HOME: /data
+      XDG_DATA_HOME: /data
+    ports:
+      - ${PUBLISH_ON:-127.0.0.1}:80:80
+      - ${PUBLISH_ON:-127.0.0.1}:443:443
+    restart: unless-stopped
+    stop_grace_period: 60s
+    volumes: ["./Caddyfile:/settings/Caddyfile:ro", "certificates:/data"]
+
+  prometheus:
+    image: docker.io/prom/prometheus:v2.53.5
+    entrypoint: [prometheus]
+    command: [--config.file=/settings/prometheus.yml, --storage.tsdb.path=/prometheus]
+    ports: ["127.0.0.1:9090:9090"]
+    restart: unless-stopped
+    volumes: ["./prometheus:/settings:ro", "metrics:/prometheus"]
+
+volumes:
+  certificates:
+  metrics:

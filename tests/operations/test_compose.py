@@ -1,0 +1,101 @@
+"""The manual's commands and the Compose file's services lead to a paid, streamed call over TLS."""
+
+import asyncio
+import json
+import re
+import shlex
+import ssl
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack, asynccontextmanager
+from pathlib import Path
+
+import httpx
+import pytest
+from aiohttp import web
+from tests.cluster.nodes import until, until_async
+from tests.gateway.fake_model import FakeModel
+from tests.operations.compose import Compose
+from tests.operations.network import ROUTER, ROUTER_ADDRESS, Network, run
+
+pytestmark = pytest.mark.operations
+
+
+def follow_manual(compose: Compose, page: str) -> str:
+    """Runs the commands that the page shows after a prompt, and returns their output."""
+    output = ""
+    for line in re.findall(r"(?m)^\$ (.+)", page.replace("\\\n", "")):
+        match shlex.split(line):
+            case ["tallystick", *arguments]:
+                output += compose.run("admin", *arguments)
+            case ["docker", "compose", "up", *rest]:
+                compose.up(*(word for word in rest if not word.startswith("--")))
+            case _:
+                pytest.fail(f"unknown command: {line}")
+    return output
+
+
+@asynccontextmanager
+async def model_server() -> AsyncIterator[FakeModel]:
+    """Serves a model on the Docker host. It pauses after two tokens, until `goes_on` is set."""
+    model, app = FakeModel(stops_at=2), web.Application()
+    app.router.add_route("*", "/{path:.*}", model.handle)
+    runner = web.AppRunner(app, shutdown_timeout=1)
+    await runner.setup()
+    await web.TCPSite(runner, ROUTER_ADDRESS, 8000).start()
+    try:
+        yield model
+    finally:
+        await runner.cleanup()
+
+
+async def streamed_call(model: FakeModel, api_key: str, authority: Path) -> list[dict]:
+    """Returns a call's events. The call never ends if the proxy holds back the first text."""
+    body = {"model": "m-small", "stream": True, "messages": [{"role": "user", "content": "Hi!"}]}
+    trust, events = ssl.create_default_context(cafile=authority), []
+    headers = {"Authorization": f"Bearer {api_key}"}
+    async with (
+        asyncio.timeout(60),
+        httpx.AsyncClient(verify=trust, trust_env=False, headers=headers, timeout=60) as http,
+        http.stream("POST", "https://localhost/v1/chat/completions", json=body) as response,
+    ):
+        assert response.status_code == 200, await response.aread()
+        async for line in response.aiter_lines():
+            if line.startswith("data: {"):
+                events.append(json.loads(line.removeprefix("data: ")))
+                if any(each["delta"].get("content") for each in events[-1]["choices"]):
+                    model.goes_on.set()
+    return events
+
+
+def scraped(network: Network) -> list[str]:
+    text = network.get("http://127.0.0.1:9090/api/v1/targets")
+    targets = json.loads(text)["data"]["activeTargets"] if text else []
+    return sorted(each["labels"]["job"] for each in targets if each["health"] == "up")
+
+
+async def test_a_paid_streamed_call_through_the_proxy(
+    repository_root: Path, tmp_path: Path
+) -> None:
+    page = (repository_root / "docs/operations/containers.md").read_text()
+    async with AsyncExitStack() as stack:
+        network = stack.enter_context(Network(tmp_path))
+        compose = Compose(network, repository_root, tmp_path / "deploy")
+        stack.enter_context(network.inside(ROUTER))
+        model = await stack.enter_async_context(model_server())
+        output = await asyncio.to_thread(follow_manual, compose, page)
+        (api_key,) = re.findall(r"sk-tally-\S+", output)
+        (in_volume,) = re.findall(r"proxy:/data/(\S+)", page)
+        await until_async(lambda: network.get("https://localhost/health"), "the proxy")
+        events = await streamed_call(model, api_key, compose.directory / "certificates" / in_volume)
+        assert events[-1]["tallystick"]["cost"] == "0.00000405 USD"  # 7 input, 5 output tokens
+
+        # The customer checks the charge from outside, through the mapped ports.
+        ledger = compose.directory / "data/ledger"
+        book = json.loads((ledger / "tallystick-book.json").read_text())
+        options = ("--profile", ledger / "client", "-k", ledger / "keys/acme.key", "--json")
+        command = ("tallystick", "account", "show", book["accounts"]["acme.usd"]["id"], *options)
+        assert "49999995950" in run(*network.on(ROUTER), *command, env=network.environment)
+
+        jobs = ["tallystick-gateway", *["tallystick-node"] * 3]
+        until(lambda: scraped(network) == jobs, "Prometheus to scrape every service")
+        assert "TallystickQuorumLost" in network.get("http://127.0.0.1:9090/api/v1/rules")
