@@ -55,6 +55,8 @@ REPLAYED := .build/replayed-blocks
 FUZZ ?=
 # Install directory of `make test-real`.
 REAL := .build/real
+# Programs from conda-forge for `make test-operations`.
+OPERATIONS := .build/operations
 LLAMA_SERVER ?= $(or $(shell command -v llama-server),$(REAL)/llama/bin/llama-server)
 
 .PHONY: help
@@ -136,7 +138,7 @@ test: build
 
 .PHONY: test-all
 test-all: test
-	@$(MAKE) test-install test-rest test-faults test-real fuzz-again
+	@$(MAKE) test-install test-rest test-faults test-operations test-real fuzz-again
 
 # The tests that `make test` skips.
 .PHONY: test-rest
@@ -160,6 +162,23 @@ test-faults: build
 		echo "These tests need libfiu: apt-get install fiu-utils libfiu0" >&2; exit 1; }
 	@$(BIN)/pytest $(if $(PARALLEL),$(PARALLEL) -n 2) -m faults tests/faults \
 		$(if $(REPORTS),--junitxml=$(REPORTS)/faults.xml) $(PYTEST_FLAGS)
+
+# Deployment, object storage and monitoring, with the real programs. Needs root, for network
+# namespaces and small file systems.
+.PHONY: test-operations
+test-operations: build $(OPERATIONS)/bin/weed
+	@for program in ip nft bwrap caddy prometheus promtool systemd-analyze; do \
+		command -v $$program >/dev/null || { echo "These tests need $$program: apt-get install" \
+			"iproute2 nftables bubblewrap caddy prometheus systemd" >&2; exit 1; }; done
+	@PATH="$$PATH:$(CURDIR)/$(OPERATIONS)/bin" $(BIN)/pytest -m operations tests/operations \
+		$(if $(REPORTS),--junitxml=$(REPORTS)/operations.xml) $(PYTEST_FLAGS)
+
+$(OPERATIONS)/bin/weed:
+	@command -v micromamba >/dev/null || { \
+		echo "These tests need micromamba (https://mamba.readthedocs.io)." >&2; exit 1; }
+	@echo "==> SeaweedFS, Docker Compose and actionlint from conda-forge"
+	@micromamba create --quiet --yes --prefix "$(CURDIR)/$(OPERATIONS)" --override-channels \
+		--channel conda-forge seaweedfs=4.18 docker-compose=5.5.1 actionlint=1.7.12
 
 # Tests against other projects' data, which is not in the repository: tests/external/README.md.
 .PHONY: test-external

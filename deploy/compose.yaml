@@ -73,7 +73,7 @@ services:
     volumes: [{<<: *data, source: ./data/gateway}]
 
   proxy:
-    image: docker.io/library/caddy:2
+    image: caddy:2
     entrypoint: [caddy]
     command: [run, --config, /settings/Caddyfile, --adapter, caddyfile]
     environment:
@@ -88,7 +88,7 @@ services:
     volumes: ["./Caddyfile:/settings/Caddyfile:ro", "certificates:/data"]
 
   prometheus:
-    image: docker.io/prom/prometheus:v2.53.5
+    image: prom/prometheus:v2.53.5
     entrypoint: [prometheus]
     command: [--config.file=/settings/prometheus.yml, --storage.tsdb.path=/prometheus]
     ports: ["127.0.0.1:9090:9090"]

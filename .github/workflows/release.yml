@@ -41,9 +41,6 @@ jobs:
     needs: wheels
     runs-on: ubuntu-24.04
     timeout-minutes: 60
-    permissions:
-      contents: read
-      packages: write
     steps:
       - uses: actions/checkout@v4
         with:
@@ -51,11 +48,8 @@ jobs:
       - run: docker build --file deploy/Dockerfile --tag tallystick .
       - name: Start a cluster in the image
         run: docker run --rm --init tallystick tallystick cluster up
-      - name: Push the image
-        env:
-          TOKEN: ${{ secrets.GITHUB_TOKEN }}
-        run: |
-          image="ghcr.io/${GITHUB_REPOSITORY,,}:${GITHUB_REF_NAME#v}"
-          docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<< "$TOKEN"
-          docker tag tallystick "$image"
-          docker push "$image"
+      - run: docker save tallystick | gzip > tallystick-image.tar.gz
+      - uses: actions/upload-artifact@v4
+        with:
+          name: image
+          path: tallystick-image.tar.gz

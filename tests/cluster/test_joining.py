@@ -39,6 +39,8 @@ class Provider:
         self.environment = launch_environment(os.environ) | {
             "TALLYSTICK_LISTEN_CLIENT": self.client,
             "TALLYSTICK_LISTEN_PEER": self.peer,
+            "TALLYSTICK_LISTEN_LINKS": "127.0.0.1:0",
+            "TALLYSTICK_LISTEN_METRICS": free_addresses(1)[0],
         }
         self.process: subprocess.Popen[bytes] | None = None
 

@@ -49,7 +49,7 @@ from tallystick_ledger.limits import MAX_RAFT_ID
 from tallystick_ledger.records import Node, NodeDetails, NodeKeys, NodeOperation, NodeRole
 from tallystick_ledger.signing.keys import SigningKey
 from tallystick_node.admin.join import FEWEST_DIGITS, JOINING_FILE, VALID_NS, JoinFile
-from tallystick_node.admin.key_backup import advice, keep
+from tallystick_node.admin.key_backup import try_keep
 from tallystick_node.config import CONFIG_FILE
 from tallystick_node.directory_sync import is_unused
 from tallystick_node.errors import JoiningError
@@ -130,7 +130,7 @@ def join(
         if not is_unused(directory):
             raise JoiningError(f"{directory} is not empty: each node needs its own directory")
         answer = _make(found, directory, place)
-        kept = keep(directory)
+        _, advice = try_keep(directory)
     path = directory / JOINING_FILE
     Report(
         {"raft_id": found.raft_id, "file": str(path), "fingerprint": answer.fingerprint},
@@ -139,7 +139,7 @@ def join(
         [("ledger", found.genesis.ledger_id.hex()), ("fingerprint", answer.fingerprint)],
     ).print(as_json=as_json)
     if not as_json:
-        typer.echo(advice(kept), err=True)
+        typer.echo(advice, err=True)
 
 
 def admit(
