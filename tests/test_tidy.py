@@ -36,7 +36,7 @@ RULES: tuple[Rule, ...] = (
 
 LEDGER = "ledger/tallystick_ledger/spec/transfer.py"
 NODE = "node/tallystick_node/storage/store.py"
-SHELL = "node/tallystick_node/consensus/shell.py"
+SHELL = "node/tallystick_node/consensus/raft_driver.py"
 SDK = "client/tallystick/client.py"
 COMMAND = "client/tallystick/cli/demo.py"
 KERNEL = "core/src/kernel/rules/apply.rs"

@@ -29,8 +29,8 @@ from tallystick_cluster.node_status import POLL_S, STATUS_METHOD, STATUS_TIMEOUT
 from tallystick_ledger.ids import TimestampNs
 from tallystick_ledger.signing.read_token import METADATA_KEY, sign
 from tallystick_node.directory_sync import private
-from tallystick_node.launch import launch_environment
 from tallystick_node.peers.identity import CERTIFICATE_FILE, IDENTITY_DIRECTORY
+from tallystick_node.process_setup import launch_environment
 from tallystick_proto.v1 import ledger_pb2
 
 PID_FILE: Final = "node.pid"

@@ -68,7 +68,7 @@ from tallystick_ledger.signing.keys import SigningKey, prove_possession
 from tallystick_ledger.signing.vouchers import sign_voucher
 from tallystick_ledger.state_rows import Table, split_rows
 from tallystick_loadtests.errors import BenchError
-from tallystick_loadtests.machine import git_commit
+from tallystick_loadtests.hardware_probes import git_commit
 
 PARTS: Final = 10
 DAYS: Final = 400

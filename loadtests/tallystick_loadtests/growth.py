@@ -38,7 +38,7 @@ from tallystick_ledger.records import Account, AccountOperation
 from tallystick_ledger.signing.keys import SigningKey
 from tallystick_loadtests.catch_up import wait_for_all
 from tallystick_loadtests.errors import SetupFailedError
-from tallystick_loadtests.machine import git_commit
+from tallystick_loadtests.hardware_probes import git_commit
 from tallystick_loadtests.progress import Screen
 from tallystick_loadtests.resource_usage import Usage
 from tallystick_loadtests.session import running_cluster

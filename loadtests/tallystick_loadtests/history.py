@@ -37,7 +37,7 @@ from tallystick_ledger.limits import MAX_RECORDS, NONCE_BYTES
 from tallystick_ledger.records import Kind
 from tallystick_loadtests.catch_up import wait_for_all
 from tallystick_loadtests.errors import BenchError
-from tallystick_loadtests.machine import git_commit
+from tallystick_loadtests.hardware_probes import git_commit
 from tallystick_loadtests.progress import Screen
 from tallystick_loadtests.session import running_cluster
 from tallystick_loadtests.setup import leader_first, populate, submit_messages

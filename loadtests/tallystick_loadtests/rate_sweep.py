@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from tallystick_cluster.random_transfers import quantiles
-from tallystick_loadtests.machine import Machine, git_commit
+from tallystick_loadtests.hardware_probes import Machine, git_commit
 from tallystick_loadtests.plot import plot_sweep
 from tallystick_loadtests.progress import Screen
 from tallystick_loadtests.report import require_valid

@@ -7,7 +7,7 @@ from rich.table import Table
 
 from tallystick_cluster.random_transfers import quantiles
 from tallystick_loadtests.errors import InvalidRunError
-from tallystick_loadtests.machine import Machine, git_commit
+from tallystick_loadtests.hardware_probes import Machine, git_commit
 from tallystick_loadtests.phase_latencies import PHASES
 from tallystick_loadtests.profiles import SHAPES, Profile
 from tallystick_loadtests.resource_usage import growth

@@ -34,15 +34,15 @@ from tallystick_loadtests.drivers import Driver
 from tallystick_loadtests.drivers.callers import CallerDriver
 from tallystick_loadtests.drivers.stream import StreamDriver
 from tallystick_loadtests.drivers.unary import UnaryDriver
+from tallystick_loadtests.durability_check import Acknowledged, read_stored
 from tallystick_loadtests.errors import BenchError
-from tallystick_loadtests.machine import Machine, probe, require_disk
-from tallystick_loadtests.pacing import Arrears, Pacer
+from tallystick_loadtests.hardware_probes import Machine, probe, require_disk
 from tallystick_loadtests.profiles import PAYEES, SHAPES, Profile
 from tallystick_loadtests.progress import Screen
 from tallystick_loadtests.rate_card_setup import with_cards
-from tallystick_loadtests.readback import Acknowledged, read_stored
 from tallystick_loadtests.resource_usage import Usage
 from tallystick_loadtests.response_counts import Outcome
+from tallystick_loadtests.send_schedule import Arrears, Pacer
 from tallystick_loadtests.setup import apply_plan, submit_plan, target_of
 from tallystick_loadtests.signing import Signers
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from tallystick_node.errors import NodeError, TemporaryStartError
 from tallystick_node.fatal_errors import ExitCode
-from tallystick_node.launch import restart_with_environment
+from tallystick_node.process_setup import restart_with_environment
 
 
 def main() -> int:

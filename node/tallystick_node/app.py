@@ -50,7 +50,6 @@ from tallystick_node.environment import THIS_MACHINE, Environment
 from tallystick_node.errors import AddressTakenError
 from tallystick_node.fair_queue import ConnectionTable
 from tallystick_node.fatal_errors import fatal
-from tallystick_node.launch import processor_count
 from tallystick_node.limits import (
     ENVELOPE_READERS,
     HISTORY_CHUNK_RECORDS,
@@ -67,6 +66,7 @@ from tallystick_node.peers.connections import Connections
 from tallystick_node.peers.identity import DATABASE_DIRECTORY, NodeIdentity
 from tallystick_node.peers.node_recovery import Operators
 from tallystick_node.peers.restore_epochs import check_replaced, check_restoration_signatures
+from tallystick_node.process_setup import processor_count
 from tallystick_node.reading.audit_log import TRAIL_FILE, AuditLog
 from tallystick_node.reading.history_pages import HistoryReads
 from tallystick_node.reading.membership_proofs import MembershipProofs
@@ -78,7 +78,7 @@ from tallystick_node.storage import Store
 from tallystick_node.storage.database import Database
 from tallystick_node.storage.disk_monitor import DiskMonitor
 from tallystick_node.storage.disk_space import Fill
-from tallystick_node.storage.draft_rules import refuse_draft
+from tallystick_node.storage.rules_version_guard import refuse_draft
 from tallystick_node.writing.daily_write_quota import LogBudget
 from tallystick_node.writing.duplicate_lookup import DuplicateLookup
 from tallystick_node.writing.membership_changes import MembershipChanger

@@ -14,10 +14,10 @@ from tallystick_node.admin.scrubber import Scrubber
 from tallystick_node.app import Node
 from tallystick_node.config import NodeConfig
 from tallystick_node.errors import RemovedError
-from tallystick_node.launch import client_connections, start_again
 from tallystick_node.limits import FEW_CONNECTIONS, VITALS_INTERVAL_S
 from tallystick_node.logs import configure_logs
 from tallystick_node.peers.identity import NodeIdentity
+from tallystick_node.process_setup import client_connections, start_again
 
 log = structlog.get_logger(__name__)
 

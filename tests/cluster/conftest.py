@@ -9,7 +9,7 @@ from tests.cluster.nodes import Nodes, nodes_in
 
 from tallystick_cluster.layout import ClusterLayout, create_cluster
 from tallystick_cluster.manage import stop_nodes
-from tallystick_loadtests.machine import require_disk
+from tallystick_loadtests.hardware_probes import require_disk
 
 
 @pytest.fixture

@@ -25,7 +25,7 @@ from tallystick_demo.node_store_checks import compare, read_holdings
 from tallystick_ledger.codes import Code
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.signing.keys import SigningKey
-from tallystick_loadtests.machine import require_disk
+from tallystick_loadtests.hardware_probes import require_disk
 from tallystick_node.peers.identity import (
     DATABASE_DIRECTORY,
     GENESIS_FILE,

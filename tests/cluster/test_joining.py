@@ -23,7 +23,7 @@ from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.membership import Membership
 from tallystick_node.admin.join import JOINING_FILE, JoinFile
 from tallystick_node.fatal_errors import ExitCode
-from tallystick_node.launch import launch_environment
+from tallystick_node.process_setup import launch_environment
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 

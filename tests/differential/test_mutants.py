@@ -41,17 +41,17 @@ from tallystick_ledger.spec import (
     channels,
     corrections,
     envelopes,
+    expired_rows,
     hold_lifecycle,
-    prune,
     registry,
     reserving,
-    signer,
+    signer_checks,
     tables,
     transfer,
     units,
 )
 from tallystick_ledger.spec.refusal import Refused, require
-from tallystick_ledger.spec.signer import Place
+from tallystick_ledger.spec.signer_checks import Place
 from tallystick_ledger.spec.state import State
 from tallystick_ledger.state_rows import (
     AccountFlags,
@@ -190,7 +190,7 @@ def key_lives_a_nanosecond_longer(patch: pytest.MonkeyPatch) -> None:
     def is_in_time(key: KeyRow, timestamp_ns: TimestampNs) -> bool:
         return key.until_ns == 0 or key.until_ns >= timestamp_ns
 
-    patch.setattr(signer, "is_in_time", is_in_time)
+    patch.setattr(signer_checks, "is_in_time", is_in_time)
 
 
 def sweep_comes_a_nanosecond_late(patch: pytest.MonkeyPatch) -> None:
@@ -277,12 +277,12 @@ def references_have_no_cap(patch: pytest.MonkeyPatch) -> None:
 
 
 def forgets_a_nanosecond_early(patch: pytest.MonkeyPatch) -> None:
-    original = prune._prune_live_ids
+    original = expired_rows._prune_live_ids
 
     def early(state: State, now_ns: TimestampNs) -> None:
         original(state, TimestampNs(now_ns + 1))
 
-    patch.setattr(prune, "_prune_live_ids", early)
+    patch.setattr(expired_rows, "_prune_live_ids", early)
 
 
 def holds_are_forgotten_at_once(patch: pytest.MonkeyPatch) -> None:

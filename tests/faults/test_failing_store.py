@@ -19,7 +19,7 @@ from tests.node.test_node_process import write_settings
 
 from tallystick_node.config import RaftSettings
 from tallystick_node.fatal_errors import ExitCode
-from tallystick_node.launch import launch_environment
+from tallystick_node.process_setup import launch_environment
 
 pytestmark = pytest.mark.faults
 

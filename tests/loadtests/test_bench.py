@@ -23,10 +23,10 @@ from tallystick_ledger.limits import BLOCK_HEADER_BYTES, MAX_RECORDS
 from tallystick_loadtests.baselines.baseline_interface import PeerName
 from tallystick_loadtests.baselines.comparison import PEERS
 from tallystick_loadtests.bench import app
+from tallystick_loadtests.durability_check import ROCKS_DIRECTORY
 from tallystick_loadtests.errors import PeerMissingError
 from tallystick_loadtests.profiles import Profile
 from tallystick_loadtests.progress import Screen
-from tallystick_loadtests.readback import ROCKS_DIRECTORY
 from tallystick_loadtests.response_counts import header_digests
 from tallystick_loadtests.session import READ_NODE, Session
 from tallystick_node.peers.identity import DATABASE_DIRECTORY

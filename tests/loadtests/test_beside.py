@@ -18,7 +18,7 @@ from tallystick_loadtests.baselines.programs import Programs, environment_withou
 from tallystick_loadtests.baselines.table import print_comparisons
 from tallystick_loadtests.bench import app
 from tallystick_loadtests.errors import PeerFailedError, PeerMissingError
-from tallystick_loadtests.machine import Machine
+from tallystick_loadtests.hardware_probes import Machine
 from tallystick_loadtests.profiles import Profile
 from tallystick_loadtests.report import Report
 

@@ -12,8 +12,8 @@ from tests.cluster.nodes import Nodes, nodes_in, until
 from tallystick_cluster.manage import NodeState
 from tallystick_cluster.random_transfers import setup_traffic, submit_all
 from tallystick_loadtests import catch_up
+from tallystick_loadtests.durability_check import Acknowledged, read_stored
 from tallystick_loadtests.errors import NotCaughtUpError
-from tallystick_loadtests.readback import Acknowledged, read_stored
 from tallystick_loadtests.response_counts import header_digests
 from tallystick_proto.v1 import ledger_pb2
 

@@ -4,8 +4,8 @@ import asyncio
 
 import pytest
 
-from tallystick_loadtests import pacing
-from tallystick_loadtests.pacing import Pacer
+from tallystick_loadtests import send_schedule
+from tallystick_loadtests.send_schedule import Pacer
 
 
 class Clock:
@@ -24,8 +24,8 @@ class Clock:
 @pytest.fixture
 def clock(monkeypatch: pytest.MonkeyPatch) -> Clock:
     made = Clock()
-    monkeypatch.setattr(pacing, "time", made)
-    monkeypatch.setattr(pacing, "asyncio", made)
+    monkeypatch.setattr(send_schedule, "time", made)
+    monkeypatch.setattr(send_schedule, "asyncio", made)
     return made
 
 

@@ -27,7 +27,7 @@ from tallystick_node.consensus.actions import (
 )
 from tallystick_node.consensus.block_continuity import ChainTip
 from tallystick_node.consensus.elections import Timeouts
-from tallystick_node.consensus.shell import Consensus
+from tallystick_node.consensus.raft_driver import Consensus
 from tallystick_node.storage import HardState, LogEntry
 
 NODES = (1, 2, 3)

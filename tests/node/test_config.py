@@ -13,12 +13,12 @@ from grpc import aio
 from tests.client.fake_node import make_genesis
 
 from tallystick_ledger.config.settings import CLIENT_VARIABLES, NODE_VARIABLES, PREFIX
-from tallystick_node import launch, metrics
+from tallystick_node import metrics, process_setup
 from tallystick_node.clients.grpc_server import client_server
 from tallystick_node.config import NodeConfig
 from tallystick_node.errors import ConfigError, StartRefusedError
 from tallystick_node.fair_queue import ConnectionTable
-from tallystick_node.launch import (
+from tallystick_node.process_setup import (
     LAUNCH_ENV,
     client_connections,
     client_links,
@@ -232,12 +232,12 @@ def test_a_container_has_fewer_processors_than_its_machine(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path, quota: str, count: int
 ) -> None:
     monkeypatch.setattr(os, "sched_getaffinity", lambda _: {1, 2, 5, 6})
-    monkeypatch.setattr(launch, "GROUPS_DIRECTORY", tmp_path)
-    monkeypatch.setattr(launch, "OWN_GROUPS_FILE", tmp_path / "cgroup")
+    monkeypatch.setattr(process_setup, "GROUPS_DIRECTORY", tmp_path)
+    monkeypatch.setattr(process_setup, "OWN_GROUPS_FILE", tmp_path / "cgroup")
     (tmp_path / "cpu.max").write_text(quota + "\n")
     for groups in ("0::/\n", "0::/where/the/machine/has/it\n"):
         (tmp_path / "cgroup").write_text(groups)
-        assert launch.processor_count() == count
+        assert process_setup.processor_count() == count
 
 
 @pytest.mark.parametrize(
@@ -270,13 +270,13 @@ def test_a_service_has_the_processors_of_its_groups(
     count: int,
 ) -> None:
     monkeypatch.setattr(os, "sched_getaffinity", lambda _: {1, 2, 5, 6})
-    monkeypatch.setattr(launch, "GROUPS_DIRECTORY", tmp_path)
-    monkeypatch.setattr(launch, "OWN_GROUPS_FILE", tmp_path / "groups")
+    monkeypatch.setattr(process_setup, "GROUPS_DIRECTORY", tmp_path)
+    monkeypatch.setattr(process_setup, "OWN_GROUPS_FILE", tmp_path / "groups")
     (tmp_path / "groups").write_text(groups + "\n")
     for name, limit in limits.items():
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / name).write_text(limit + "\n")
-    assert launch.processor_count() == count
+    assert process_setup.processor_count() == count
 
 
 @pytest.mark.parametrize(

@@ -11,8 +11,8 @@ import pytest
 from tallystick_cluster.layout import create_cluster
 from tallystick_node.errors import DraftRulesError
 from tallystick_node.fatal_errors import ExitCode
-from tallystick_node.launch import launch_environment
-from tallystick_node.storage.draft_rules import DRAFT_FILE, refuse_draft
+from tallystick_node.process_setup import launch_environment
+from tallystick_node.storage.rules_version_guard import DRAFT_FILE, refuse_draft
 
 
 @pytest.mark.parametrize("in_force", [1, 2])

@@ -14,8 +14,8 @@ from tests.node.replica_tools import Cluster, Node
 
 from tallystick_cluster.layout import free_addresses
 from tallystick_node.fatal_errors import ExitCode
-from tallystick_node.launch import launch_environment
 from tallystick_node.peers.identity import initialise
+from tallystick_node.process_setup import launch_environment
 
 
 @pytest_asyncio.fixture

@@ -12,7 +12,7 @@ from prometheus_client import CollectorRegistry
 from tallystick_loadtests.baselines.baseline_interface import Figures
 from tallystick_loadtests.baselines.comparison import Comparison, Comparisons
 from tallystick_loadtests.bench import app as bench_app
-from tallystick_loadtests.machine import Machine
+from tallystick_loadtests.hardware_probes import Machine
 from tallystick_loadtests.profiles import Profile
 from tallystick_loadtests.rate_sweep import Point, Sweep
 from tallystick_loadtests.report import OpenLoop, Report

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Final, NoReturn
 
 from tallystick_node.consensus.actions import AlarmKind
 from tallystick_node.storage.row_encoding import EntryMeta, StateRow, index_key
-from tallystick_node.storage.sealed_log import SEALED_KEY, SealedRow
+from tallystick_node.storage.segment_chain import SEALED_KEY, SealedRow
 
 if TYPE_CHECKING:
     from tests.simulator.node import SimNode

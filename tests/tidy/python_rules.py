@@ -10,8 +10,8 @@ from tests.tidy.source import Finding, Source, matches
 # These compute the ledger's results, which must be identical on every machine, permanently.
 DETERMINISTIC: Final = (
     "ledger/tallystick_ledger/*",
-    "node/tallystick_node/consensus/shell.py",
-    "node/tallystick_node/consensus/inbox.py",
+    "node/tallystick_node/consensus/raft_driver.py",
+    "node/tallystick_node/consensus/append_validation_queue.py",
     "node/tallystick_node/consensus/block_continuity.py",
     "node/tallystick_node/consensus/actions.py",
 )

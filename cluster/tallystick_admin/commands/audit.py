@@ -38,13 +38,13 @@ from tallystick_node.backups.files import Backup, is_backup
 from tallystick_node.backups.missing_records import Signed, signed_in, split_discarded
 from tallystick_node.config import NodeConfig
 from tallystick_node.errors import NodeError
-from tallystick_node.launch import processor_count
 from tallystick_node.peers.identity import (
     DATABASE_DIRECTORY,
     GENESIS_FILE,
     RESTORED_FILE,
     NodeIdentity,
 )
+from tallystick_node.process_setup import processor_count
 from tallystick_node.storage import Store
 
 app = typer.Typer(help="Verify an entire ledger offline.")

@@ -35,8 +35,8 @@ from tallystick_node.backups.storage import Storage, StorageError
 from tallystick_node.backups.writer import Writer
 from tallystick_node.config import NodeConfig
 from tallystick_node.errors import NodeError
-from tallystick_node.launch import processor_count
 from tallystick_node.peers.identity import NodeIdentity
+from tallystick_node.process_setup import processor_count
 from tallystick_node.throttle import Throttle
 
 app = typer.Typer(help="Back up the log incrementally and verify it.")

@@ -36,7 +36,6 @@ from tallystick_node.admin.key_backup import try_keep
 from tallystick_node.admin.repair import Repaired, repair
 from tallystick_node.config import CONFIG_FILE, NodeConfig
 from tallystick_node.errors import DamagedLogError, NodeError
-from tallystick_node.launch import restart_with_environment
 from tallystick_node.peers.identity import (
     IDENTITY_DIRECTORY,
     NodeIdentity,
@@ -44,6 +43,7 @@ from tallystick_node.peers.identity import (
     initialise,
 )
 from tallystick_node.process import run_node
+from tallystick_node.process_setup import restart_with_environment
 
 app = typer.Typer(no_args_is_help=True, help="Set up, run and repair a node.")
 

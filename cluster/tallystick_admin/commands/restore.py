@@ -48,8 +48,8 @@ from tallystick_node.backups.missing_records import Signed, missing, split_disca
 from tallystick_node.backups.restore import check_directory, make_node
 from tallystick_node.config import CONFIG_FILE, NodeConfig
 from tallystick_node.errors import NodeError
-from tallystick_node.launch import processor_count
 from tallystick_node.peers.identity import IDENTITY_DIRECTORY
+from tallystick_node.process_setup import processor_count
 
 _ANSWER_WITHIN_S: Final = 2.0
 _SECOND_NS: Final = 1_000_000_000

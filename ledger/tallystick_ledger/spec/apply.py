@@ -22,7 +22,7 @@ from tallystick_ledger.proofs import merkle
 from tallystick_ledger.proofs.leaf import Leaf
 from tallystick_ledger.spec import membership, proposals
 from tallystick_ledger.spec.envelopes import EnvelopePlace, Outcome, Sweeper, apply_envelope
-from tallystick_ledger.spec.prune import prune
+from tallystick_ledger.spec.expired_rows import prune
 from tallystick_ledger.spec.state import State
 
 

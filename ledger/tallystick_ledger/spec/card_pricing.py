@@ -9,7 +9,7 @@ from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import NO_ID, Amount, CardId, NameId, QuoteId, TimestampNs
 from tallystick_ledger.records import CardTerms, Overrun, ReserveMode, ServedUsage
 from tallystick_ledger.spec.refusal import Refused, found, require
-from tallystick_ledger.spec.signer import Place
+from tallystick_ledger.spec.signer_checks import Place
 from tallystick_ledger.spec.state import State
 from tallystick_ledger.state_rows import AccountRow, CardRow, HoldRow, QuoteRow, TermsRow
 

@@ -13,7 +13,7 @@ from tallystick_ledger.proofs import merkle
 from tallystick_ledger.records import Card, CardPublish, NameKind, Price
 from tallystick_ledger.results import Effect
 from tallystick_ledger.spec.refusal import found, require
-from tallystick_ledger.spec.signer import Place, check_key_and_scope
+from tallystick_ledger.spec.signer_checks import Place, check_key_and_scope
 from tallystick_ledger.spec.state import State
 from tallystick_ledger.state_rows import CardRow, CardStatus, PriceLineRow
 

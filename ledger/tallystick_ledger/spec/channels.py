@@ -32,7 +32,7 @@ from tallystick_ledger.spec.accounts import (
 )
 from tallystick_ledger.spec.key_chains import is_active
 from tallystick_ledger.spec.refusal import found, require
-from tallystick_ledger.spec.signer import (
+from tallystick_ledger.spec.signer_checks import (
     Place,
     check_key_and_scope,
     check_reference,

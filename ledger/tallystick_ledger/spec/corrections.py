@@ -30,7 +30,7 @@ from tallystick_ledger.spec.accounts import check_credit_room, check_funds, chec
 from tallystick_ledger.spec.grant_shares import split
 from tallystick_ledger.spec.netting import is_at_dispute_limit
 from tallystick_ledger.spec.refusal import found, require
-from tallystick_ledger.spec.signer import (
+from tallystick_ledger.spec.signer_checks import (
     Place,
     check_key_and_scope,
     check_reference,

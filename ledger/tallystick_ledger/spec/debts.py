@@ -24,7 +24,7 @@ from tallystick_ledger.spec.accounts import (
     own_account,
 )
 from tallystick_ledger.spec.refusal import found, require
-from tallystick_ledger.spec.signer import Place, check_key_and_scope
+from tallystick_ledger.spec.signer_checks import Place, check_key_and_scope
 from tallystick_ledger.spec.spending import check_account_limits, check_returns, count, give_back
 from tallystick_ledger.spec.state import State
 from tallystick_ledger.state_rows import (

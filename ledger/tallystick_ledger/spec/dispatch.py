@@ -36,7 +36,7 @@ from tallystick_ledger.spec import (
     units,
 )
 from tallystick_ledger.spec.refusal import Refused
-from tallystick_ledger.spec.signer import Place
+from tallystick_ledger.spec.signer_checks import Place
 from tallystick_ledger.spec.state import State
 
 _MODULES: Final = (

@@ -14,7 +14,7 @@ from tallystick_ledger.results import Effect, Result
 from tallystick_ledger.spec import channels, grants, hold_lifecycle, key_recovery
 from tallystick_ledger.spec.dispatch import execute
 from tallystick_ledger.spec.refusal import Awaited, Refused
-from tallystick_ledger.spec.signer import Place
+from tallystick_ledger.spec.signer_checks import Place
 from tallystick_ledger.spec.state import State
 from tallystick_ledger.state_rows import LiveIdRow
 

@@ -22,7 +22,7 @@ from tallystick_ledger.spec.accounts import (
 )
 from tallystick_ledger.spec.key_chains import check_above, is_in_time
 from tallystick_ledger.spec.refusal import Refused, found, require
-from tallystick_ledger.spec.signer import (
+from tallystick_ledger.spec.signer_checks import (
     Place,
     check_key_and_scope,
     check_reference,

@@ -37,7 +37,7 @@ from tallystick_ledger.spec.accounts import (
 )
 from tallystick_ledger.spec.grant_shares import give_back, settle
 from tallystick_ledger.spec.refusal import found, require
-from tallystick_ledger.spec.signer import (
+from tallystick_ledger.spec.signer_checks import (
     Place,
     check_key_and_scope,
     check_reference,

@@ -28,7 +28,7 @@ from tallystick_ledger.spec.accounts import (
     pin,
 )
 from tallystick_ledger.spec.refusal import found, require
-from tallystick_ledger.spec.signer import (
+from tallystick_ledger.spec.signer_checks import (
     Place,
     check_key_and_scope,
 )

@@ -18,7 +18,7 @@ from tallystick_ledger.limits import (
 from tallystick_ledger.records import LimitTarget
 from tallystick_ledger.spec.key_chains import chain_of, is_active, keys_of, line_of
 from tallystick_ledger.spec.refusal import require
-from tallystick_ledger.spec.signer import Place
+from tallystick_ledger.spec.signer_checks import Place
 from tallystick_ledger.spec.state import State
 from tallystick_ledger.state_rows import ForgottenKeyRow, KeyRow
 

@@ -11,7 +11,7 @@ from tallystick_ledger.records import Recover, Scope, Veto
 from tallystick_ledger.results import Effect
 from tallystick_ledger.spec.key_chains import revoke
 from tallystick_ledger.spec.refusal import found, require
-from tallystick_ledger.spec.signer import Place, check_key_and_scope
+from tallystick_ledger.spec.signer_checks import Place, check_key_and_scope
 from tallystick_ledger.spec.state import State
 from tallystick_ledger.state_rows import KeyRow, KeyStatus, RecoveryRow
 

@@ -21,7 +21,7 @@ from tallystick_ledger.spec.delegation import check_ancestor_or_owner, is_spend,
 from tallystick_ledger.spec.key_chains import line_of
 from tallystick_ledger.spec.proposals import agree
 from tallystick_ledger.spec.refusal import found, require
-from tallystick_ledger.spec.signer import Place, check_key_and_scope
+from tallystick_ledger.spec.signer_checks import Place, check_key_and_scope
 from tallystick_ledger.spec.spending import current_window, end_of_window
 from tallystick_ledger.spec.state import State
 from tallystick_ledger.state_rows import LimitRow, ZoneRow

@@ -20,7 +20,7 @@ from tallystick_ledger.results import Effect
 from tallystick_ledger.spec import amounts, card_pricing
 from tallystick_ledger.spec.accounts import check_movable, own_account
 from tallystick_ledger.spec.refusal import found, require
-from tallystick_ledger.spec.signer import Place, check_key_and_scope
+from tallystick_ledger.spec.signer_checks import Place, check_key_and_scope
 from tallystick_ledger.spec.state import State
 from tallystick_ledger.state_rows import AccountRow, MandatedHoldRow, MandateRow
 

@@ -34,7 +34,7 @@ from tallystick_ledger.signing.keys import is_acceptable_key, is_valid_signature
 from tallystick_ledger.spec import proposals
 from tallystick_ledger.spec.key_chains import revoke
 from tallystick_ledger.spec.refusal import found, require
-from tallystick_ledger.spec.signer import Place, check_key_and_scope
+from tallystick_ledger.spec.signer_checks import Place, check_key_and_scope
 from tallystick_ledger.spec.state import State
 from tallystick_ledger.state_rows import (
     AuthorityRow,

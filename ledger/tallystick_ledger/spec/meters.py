@@ -18,7 +18,7 @@ from tallystick_ledger.spec.accounts import (
     check_movable,
     move,
 )
-from tallystick_ledger.spec.signer import (
+from tallystick_ledger.spec.signer_checks import (
     Place,
     check_key_and_scope,
     check_reference,

@@ -33,7 +33,7 @@ from tallystick_ledger.spec.accounts import (
     use_of_credit,
 )
 from tallystick_ledger.spec.refusal import Refused, found, require
-from tallystick_ledger.spec.signer import Place, check_key_and_scope
+from tallystick_ledger.spec.signer_checks import Place, check_key_and_scope
 from tallystick_ledger.spec.state import State
 from tallystick_ledger.spec.units import check_issuer
 from tallystick_ledger.state_rows import (

@@ -30,7 +30,7 @@ from tallystick_ledger.rules import THIRD, Rules
 from tallystick_ledger.signing.keys import is_valid_signature
 from tallystick_ledger.spec.accounts import check_ordinary
 from tallystick_ledger.spec.refusal import Awaited, found, require
-from tallystick_ledger.spec.signer import Place, check_key_and_scope
+from tallystick_ledger.spec.signer_checks import Place, check_key_and_scope
 from tallystick_ledger.spec.state import State
 from tallystick_ledger.state_rows import (
     AccountFlags,

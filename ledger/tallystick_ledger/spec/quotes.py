@@ -15,7 +15,7 @@ from tallystick_ledger.signing.keys import is_valid_signature
 from tallystick_ledger.spec import amounts
 from tallystick_ledger.spec.key_chains import is_active
 from tallystick_ledger.spec.refusal import found, require
-from tallystick_ledger.spec.signer import Place
+from tallystick_ledger.spec.signer_checks import Place
 from tallystick_ledger.spec.state import State
 from tallystick_ledger.state_rows import AccountRow, KeyRow, QuoteKeyRow, QuoteRow
 

@@ -32,7 +32,7 @@ from tallystick_ledger.spec import debts, key_eviction, proposals
 from tallystick_ledger.spec.accounts import check_account_cap, check_ordinary, own_account
 from tallystick_ledger.spec.key_chains import is_active, join, newer_keys, revoke
 from tallystick_ledger.spec.refusal import found, require
-from tallystick_ledger.spec.signer import Place, check_key_and_scope
+from tallystick_ledger.spec.signer_checks import Place, check_key_and_scope
 from tallystick_ledger.spec.state import State
 from tallystick_ledger.state_rows import (
     AccountFlags,

@@ -34,7 +34,7 @@ from tallystick_ledger.spec.accounts import (
     pin,
 )
 from tallystick_ledger.spec.refusal import require
-from tallystick_ledger.spec.signer import (
+from tallystick_ledger.spec.signer_checks import (
     Place,
     check_key_and_scope,
     check_reference,

@@ -17,7 +17,7 @@ from tallystick_ledger.results import LimitDetail
 from tallystick_ledger.spec import amounts
 from tallystick_ledger.spec.key_chains import chain_of
 from tallystick_ledger.spec.refusal import Refused, found, require
-from tallystick_ledger.spec.signer import Place
+from tallystick_ledger.spec.signer_checks import Place
 from tallystick_ledger.spec.state import State
 from tallystick_ledger.state_rows import AccountRow, LimitRow, MarkRow
 from tallystick_ledger.state_rows.limit import limit_key

@@ -2,7 +2,7 @@
 
 from tallystick_ledger.records import Tick
 from tallystick_ledger.results import Effect
-from tallystick_ledger.spec.signer import Place, check_key_and_scope
+from tallystick_ledger.spec.signer_checks import Place, check_key_and_scope
 from tallystick_ledger.spec.state import State
 
 

@@ -14,7 +14,7 @@ from tallystick_ledger.spec.accounts import (
 )
 from tallystick_ledger.spec.exchanges import exchange
 from tallystick_ledger.spec.refusal import found
-from tallystick_ledger.spec.signer import (
+from tallystick_ledger.spec.signer_checks import (
     Place,
     check_key_and_scope,
     check_reference,

@@ -20,7 +20,7 @@ from tallystick_ledger.spec.accounts import (
     use_of_credit,
 )
 from tallystick_ledger.spec.refusal import found, require
-from tallystick_ledger.spec.signer import (
+from tallystick_ledger.spec.signer_checks import (
     Place,
     check_key_and_scope,
     check_reference,

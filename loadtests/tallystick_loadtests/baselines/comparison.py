@@ -16,7 +16,7 @@ from tallystick_loadtests.baselines.baseline_interface import Figures, Peer, Pee
 from tallystick_loadtests.baselines.etcd import Etcd
 from tallystick_loadtests.baselines.postgres import Postgres
 from tallystick_loadtests.errors import InvalidRunError, UnsupportedProfileError
-from tallystick_loadtests.machine import Machine, git_commit, processor
+from tallystick_loadtests.hardware_probes import Machine, git_commit, processor
 from tallystick_loadtests.profiles import Profile
 from tallystick_loadtests.progress import Screen
 from tallystick_loadtests.report import Report

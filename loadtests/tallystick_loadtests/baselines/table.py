@@ -8,7 +8,7 @@ from rich.table import Table
 
 from tallystick_loadtests.baselines.baseline_interface import Figures
 from tallystick_loadtests.baselines.comparison import Comparisons
-from tallystick_loadtests.machine import processor
+from tallystick_loadtests.hardware_probes import processor
 
 
 def print_comparisons(found: Comparisons, console: Console) -> None:

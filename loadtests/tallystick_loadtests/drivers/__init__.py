@@ -2,8 +2,8 @@
 
 from typing import Protocol
 
-from tallystick_loadtests.pacing import Pacer
 from tallystick_loadtests.response_counts import Outcome
+from tallystick_loadtests.send_schedule import Pacer
 
 
 class Driver(Protocol):

@@ -13,8 +13,8 @@ from tallystick import AsyncClient, Signer, SigningKey, TallystickError
 from tallystick.errors import Refused
 from tallystick_cluster.funded_principals import Party
 from tallystick_loadtests.connection import Target
-from tallystick_loadtests.pacing import Pacer
 from tallystick_loadtests.response_counts import Outcome
+from tallystick_loadtests.send_schedule import Pacer
 
 
 @dataclass(slots=True)

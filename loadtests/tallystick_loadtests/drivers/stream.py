@@ -13,8 +13,8 @@ from typing import Final
 from grpc import aio
 
 from tallystick_loadtests.connection import Leader, StreamCall, Target, submit_stream
-from tallystick_loadtests.pacing import Pacer
 from tallystick_loadtests.response_counts import Outcome
+from tallystick_loadtests.send_schedule import Pacer
 from tallystick_proto.transport import wire
 
 ANSWER_TIMEOUT_S: Final = 60.0

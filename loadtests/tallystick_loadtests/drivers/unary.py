@@ -12,8 +12,8 @@ from grpc import aio
 
 from tallystick_cluster.random_transfers import AsyncSubmit, async_submitter
 from tallystick_loadtests.connection import Leader, Target
-from tallystick_loadtests.pacing import Pacer
 from tallystick_loadtests.response_counts import Outcome
+from tallystick_loadtests.send_schedule import Pacer
 
 ANSWER_TIMEOUT_S: Final = 10.0
 

@@ -4,7 +4,7 @@ from collections import Counter
 from dataclasses import dataclass
 from typing import Any
 
-from tallystick_loadtests.machine import Machine
+from tallystick_loadtests.hardware_probes import Machine
 from tallystick_loadtests.swarm.directory import Told
 
 # The CPU utilization at which a Locust process counts as saturated.

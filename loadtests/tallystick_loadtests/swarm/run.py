@@ -25,11 +25,11 @@ from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.manage import stop_nodes
 from tallystick_loadtests.catch_up import wait_for_all
 from tallystick_loadtests.connection import Target
+from tallystick_loadtests.durability_check import Acknowledged, read_stored
 from tallystick_loadtests.errors import InvalidRunError, SetupFailedError
-from tallystick_loadtests.machine import git_commit
+from tallystick_loadtests.hardware_probes import git_commit
 from tallystick_loadtests.profiles import SHAPES, Profile
 from tallystick_loadtests.progress import Screen
-from tallystick_loadtests.readback import Acknowledged, read_stored
 from tallystick_loadtests.resource_usage import Usage, growth
 from tallystick_loadtests.session import READ_NODE, Session
 from tallystick_loadtests.setup import populate, target_of

@@ -27,7 +27,6 @@ from typing import Final
 import structlog
 
 from tallystick_node.fair_queue import Room
-from tallystick_node.launch import client_links
 from tallystick_node.limits import (
     HANDSHAKE_TIMEOUT_MS,
     MAX_CONNECTION_AGE_MS,
@@ -42,6 +41,7 @@ from tallystick_node.peers.certificates import LinkCertificates
 from tallystick_node.peers.direct_connections import DirectConnection, keep_alive
 from tallystick_node.peers.identity import NodeIdentity
 from tallystick_node.peers.tls import secure
+from tallystick_node.process_setup import client_links
 from tallystick_node.writing.pipeline import Pipeline
 from tallystick_node.writing.submission import Submission
 from tallystick_proto.transport.wire import (

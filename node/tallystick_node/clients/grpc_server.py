@@ -35,7 +35,6 @@ from tallystick_ledger.codes import Code
 from tallystick_node.clients.access import RULES
 from tallystick_node.clients.authentication import abort
 from tallystick_node.fair_queue import ConnectionTable
-from tallystick_node.launch import client_connections
 from tallystick_node.limits import (
     ANSWER_WRITE_TIMEOUT_S,
     BARRED_DELAY_S,
@@ -45,6 +44,7 @@ from tallystick_node.limits import (
     REQUEST_TIMEOUT_S,
     RETRY_AFTER_MS,
 )
+from tallystick_node.process_setup import client_connections
 from tallystick_node.writing.responses import refuse_whole
 from tallystick_proto.transport.wire import SUBMIT_METHOD, SubmitResponse, WireError
 

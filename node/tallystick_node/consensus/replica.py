@@ -1,7 +1,7 @@
 """The Raft replica, which connects the consensus layer to disk, network and clock.
 
-The consensus shell (shell.py) makes the decisions, and the replica executes them. Each input is one
-call into the shell, followed by `_carry_out`, which runs the resulting actions in order:
+The consensus shell (raft_driver.py) makes the decisions, and the replica executes them. Each input
+is one call into the shell, followed by `_carry_out`, which runs the resulting actions in order:
 
     Send → peers          Persist → log writer     Check → block checker
     Commit → listeners    Fetch → log reader       ReadReady → waiting reads
@@ -51,8 +51,8 @@ from tallystick_node.consensus.catch_up_reads import CatchUpReader
 from tallystick_node.consensus.elections import Timeouts
 from tallystick_node.consensus.leader_eligibility import LeaderEligibility
 from tallystick_node.consensus.persist import Persister
+from tallystick_node.consensus.raft_driver import Consensus
 from tallystick_node.consensus.read_index import ReadBatcher
-from tallystick_node.consensus.shell import Consensus
 from tallystick_node.consensus.stale_replica import refresh_marker_forever
 from tallystick_node.consensus.status import PeerProgress, ReplicaStatus, export_forever, status_of
 from tallystick_node.environment import THIS_MACHINE, Environment, What
@@ -63,7 +63,6 @@ from tallystick_node.errors import (
     StartRefusedError,
 )
 from tallystick_node.fatal_errors import ExitCode, fatal, fatal_if_died
-from tallystick_node.launch import processor_count
 from tallystick_node.limits import (
     FAST_PATH_VERIFY_BYTES,
     HEARTBEATS_TO_HAND_OVER,
@@ -83,6 +82,7 @@ from tallystick_node.peers.inbound_streams import Inlet, Taken
 from tallystick_node.peers.incarnations import companions, lost_peers
 from tallystick_node.peers.node_recovery import NO_OPERATORS, Operators
 from tallystick_node.peers.transport import LinkEvents
+from tallystick_node.process_setup import processor_count
 from tallystick_node.storage import LogEntry, Store
 from tallystick_node.throttle import Throttle
 

@@ -8,7 +8,7 @@ from typing import Final
 from tallystick_core import PeerState
 
 from tallystick_node.consensus.actions import Role
-from tallystick_node.consensus.shell import Consensus
+from tallystick_node.consensus.raft_driver import Consensus
 from tallystick_node.limits import VITALS_INTERVAL_S
 from tallystick_node.metrics import ReplicaMetrics
 

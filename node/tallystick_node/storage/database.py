@@ -7,7 +7,7 @@ All column families share one write-ahead log (WAL), so a batch across several i
 | default | `owner`, `state`, `applied`, `peer` ‖ Raft id | see row_encoding.py |
 |  | `signed` | see merkle_tree.py |
 |  | `history` | the history index's catalogue, see history.py |
-|  | `sealed`, `segment` ‖ first index | the sealed log, see sealed_log.py |
+|  | `sealed`, `segment` ‖ first index | the sealed log, see segment_chain.py |
 |  | `step`, `proof` ‖ sequence number | see membership_changes.py |
 | log | log index | payload |
 | meta | log index | term, length, SHA-256 of the payload |
@@ -15,7 +15,7 @@ All column families share one write-ahead log (WAL), so a batch across several i
 | sequence | first sequence number of a block | log index, timestamp, index of its first leaf |
 | ids | largest id ‖ smallest id ‖ log index | run of consumed ids |
 | history | see history.py | page of postings |
-| names | see names.py | name |
+| names | see name_index.py | name |
 | tree | see merkle_tree.py | hashes |
 | operators | see operator_index.py | operator of an envelope |
 
@@ -64,7 +64,6 @@ from tallystick_node.errors import (
     StartRefusedError,
     TemporaryStartError,
 )
-from tallystick_node.launch import raise_file_limit
 from tallystick_node.limits import (
     HISTORY_PAUSE_S,
     HISTORY_WAIT_S,
@@ -75,6 +74,7 @@ from tallystick_node.limits import (
     MAX_WAL_BYTES,
     TABLE_WRITE_BUFFER_BYTES,
 )
+from tallystick_node.process_setup import raise_file_limit
 from tallystick_node.storage.indexes import Index, must_rebuild, note_damage
 from tallystick_node.storage.row_encoding import index_key
 

@@ -3,8 +3,8 @@
 These rows are rebuilt by replay and never trigger a sync. Each block produces one small batch: its
 position by sequence number and in the log tree, a sorted run of the ids that it consumed, its
 leaves (merkle_tree.py) and, unless all records simply succeeded, one row of results and effects.
-The only per-record or per-envelope rows are for registered names (names.py), operators' envelopes
-(operator_index.py) and membership changes (membership_changes.py).
+The only per-record or per-envelope rows are for registered names (name_index.py), operators'
+envelopes (operator_index.py) and membership changes (membership_changes.py).
 
 In the id index, a run's key starts with its largest and smallest id. Ids start with their creation
 time, and a run is split wherever that time crosses a multiple of 2^13 ms (8.2 s). All runs that can
@@ -24,7 +24,7 @@ from tallystick_node.limits import ID_SPAN_BITS
 from tallystick_node.storage.database import Database
 from tallystick_node.storage.membership_changes import MembershipChange, MembershipChangeRows
 from tallystick_node.storage.merkle_tree import Leaves, TreeRows
-from tallystick_node.storage.names import NameRows
+from tallystick_node.storage.name_index import NameRows
 from tallystick_node.storage.operator_index import OperatorRows
 from tallystick_node.storage.row_encoding import index_key, index_of_key
 

@@ -6,9 +6,9 @@ batch is atomic, so the log never has a gap, and an uncommitted suffix is trunca
 write that replaces it. `sync` makes the whole group durable and then advances the sync mark.
 Nothing may be acknowledged before `sync` returns.
 
-The sealer thread copies old entries into a segment file (sealed_log.py). One batch then registers
-the file and deletes their meta rows. Their payload rows are never read again, and `free_rows`
-deletes them in bulk.
+The sealer thread copies old entries into a segment file (segment_chain.py). One batch then
+registers the file and deletes their meta rows. Their payload rows are never read again, and
+`free_rows` deletes them in bulk.
 
 Invariants:
 
@@ -40,7 +40,7 @@ from tallystick_node.storage.row_encoding import (
     index_key,
     index_of_key,
 )
-from tallystick_node.storage.sealed_log import SealedLog, SealedRow
+from tallystick_node.storage.segment_chain import SealedLog, SealedRow
 from tallystick_node.storage.segments import Segment
 from tallystick_node.storage.sync_mark import SyncMark
 

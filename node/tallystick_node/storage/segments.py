@@ -19,7 +19,8 @@ The name does not cover the compressed bytes, so different compression libraries
 segment.
 
 A file is written as `unfinished`, synced and then renamed, so a file with its final name is
-complete. This module is independent of RocksDB; sealed_log.py tracks which segments a store uses.
+complete. This module is independent of RocksDB; segment_chain.py tracks which segments a store
+uses.
 """
 
 import hashlib

@@ -3,7 +3,7 @@
 | path | contents |
 |---|---|
 | rocks/ | the log, hard state, derived rows and pins (database.py) |
-| segments/ | the sealed part of the log (sealed_log.py) |
+| segments/ | the sealed part of the log (segment_chain.py) |
 | checkpoints/ | state snapshots (snapshots.py) |
 | SYNCED | a lower bound on what is durable (sync_mark.py) |
 | RESERVE | disk space reserved for a start (disk_space.py) |
@@ -47,7 +47,7 @@ from tallystick_node.storage.row_encoding import (
     index_key,
     index_of_key,
 )
-from tallystick_node.storage.sealed_log import SealedLog, SealedRow
+from tallystick_node.storage.segment_chain import SealedLog, SealedRow
 from tallystick_node.storage.snapshots import Snapshots
 from tallystick_node.storage.sync_mark import SyncMark
 

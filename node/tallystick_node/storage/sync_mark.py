@@ -10,7 +10,7 @@ To keep to one fsync per group, the file itself is synced only about once per se
 (consensus/persist.py). After a power failure it may lag by that much, but is never ahead. As a
 lower bound, it can prove that data is missing, but not that none is.
 
-The file also carries a format version. Releases without segment support (sealed_log.py) reject
+The file also carries a format version. Releases without segment support (segment_chain.py) reject
 version 2 before they look for rows that no longer exist.
 """
 

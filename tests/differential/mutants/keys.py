@@ -18,7 +18,7 @@ from tallystick_ledger.spec import (
     quotes,
     spending,
 )
-from tallystick_ledger.spec.signer import Place
+from tallystick_ledger.spec.signer_checks import Place
 from tallystick_ledger.spec.state import State
 from tallystick_ledger.state_rows import HoldRow, KeyRow, TermsRow
 

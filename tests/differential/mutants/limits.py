@@ -13,7 +13,7 @@ from tallystick_ledger.spec import (
     key_chains,
     limits,
     registry,
-    signer,
+    signer_checks,
     spending,
 )
 from tallystick_ledger.spec.state import State
@@ -32,7 +32,7 @@ def keys_above_do_not_count(patch: pytest.MonkeyPatch) -> None:
 
 
 def a_revoked_parent_does_not_matter(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(signer, "check_above", lambda *_: None)
+    patch.setattr(signer_checks, "check_above", lambda *_: None)
 
 
 def it_comes_back_to_any_window(patch: pytest.MonkeyPatch) -> None:

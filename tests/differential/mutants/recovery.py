@@ -10,7 +10,7 @@ from tallystick_ledger.records import Veto
 from tallystick_ledger.results import Effect
 from tallystick_ledger.spec import key_recovery
 from tallystick_ledger.spec.refusal import found
-from tallystick_ledger.spec.signer import Place
+from tallystick_ledger.spec.signer_checks import Place
 from tallystick_ledger.spec.state import State
 from tallystick_ledger.state_rows import KeyRow, RecoveryRow
 

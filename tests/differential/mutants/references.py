@@ -7,7 +7,7 @@ import pytest
 from tallystick_ledger.codes import Code
 from tallystick_ledger.spec import reserving, transfer
 from tallystick_ledger.spec.refusal import require
-from tallystick_ledger.spec.signer import Place
+from tallystick_ledger.spec.signer_checks import Place
 from tallystick_ledger.spec.state import State
 from tallystick_ledger.state_rows import ReferenceWindowRow
 

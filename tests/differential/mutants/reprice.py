@@ -10,7 +10,7 @@ from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import Amount, CardId, SequenceNumber
 from tallystick_ledger.spec import corrections
 from tallystick_ledger.spec.refusal import require
-from tallystick_ledger.spec.signer import Place
+from tallystick_ledger.spec.signer_checks import Place
 from tallystick_ledger.spec.state import State
 from tallystick_ledger.state_rows import CorrectionRow
 

@@ -8,11 +8,11 @@ from tests.simulator.scenes import clocks, disks, elections, liars
 
 from tallystick_node.consensus import leader_eligibility
 from tallystick_node.consensus.actions import Check
+from tallystick_node.consensus.append_validation_queue import Inbox, Passes
 from tallystick_node.consensus.block_check import BlockChecker
 from tallystick_node.consensus.catch_up_reads import CatchUpReader
-from tallystick_node.consensus.inbox import Inbox, Passes
+from tallystick_node.consensus.raft_driver import Consensus
 from tallystick_node.consensus.replica import Replica
-from tallystick_node.consensus.shell import Consensus
 from tallystick_node.consensus.stale_replica import StaleReplicaGuard
 from tallystick_node.peers.health_probes import Clocks
 

@@ -12,8 +12,8 @@ from tallystick_node.consensus.actions import Persist
 from tallystick_node.consensus.elections import CampaignGuard
 from tallystick_node.consensus.leader_eligibility import LeaderEligibility
 from tallystick_node.consensus.pending_writes import Writes
+from tallystick_node.consensus.raft_driver import Consensus
 from tallystick_node.consensus.replica import Replica
-from tallystick_node.consensus.shell import Consensus
 from tallystick_node.storage import Store
 from tallystick_node.throttle import Throttle
 

@@ -7,9 +7,9 @@ from tallystick_core import Ready
 from tests.simulator.faults.planting import planted
 from tests.simulator.scenes import elections
 
-from tallystick_node.consensus import shell
+from tallystick_node.consensus import raft_driver
 from tallystick_node.consensus.block_continuity import Chain
-from tallystick_node.consensus.shell import Consensus
+from tallystick_node.consensus.raft_driver import Consensus
 
 
 @planted(says="durable on . of 3 disks", seeds=6)
@@ -42,4 +42,4 @@ def a_replaced_suffix_is_not_forgotten(patch: pytest.MonkeyPatch) -> None:
             self.tip = max(before, self.tip, key=lambda tip: tip.next_sequence)
             return dropped_bytes
 
-    patch.setattr(shell, "Chain", Stubborn)
+    patch.setattr(raft_driver, "Chain", Stubborn)

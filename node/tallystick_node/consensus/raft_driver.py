@@ -7,8 +7,8 @@ replica runs them and calls back. The simulator drives the same class.
 
 These rules are enforced here and nowhere else:
 
-1. A block reaches the core only after its stateless checks (inbox.py). An invalid block raises an
-   alarm with evidence, and its leader is distrusted for that term.
+1. A block reaches the core only after its stateless checks (append_validation_queue.py). An invalid
+   block raises an alarm with evidence, and its leader is distrusted for that term.
 2. A block too far ahead of this node's clock is dropped with an alarm, but its leader is not
    distrusted: a wrong clock is not malice. A timestamp that a majority of nodes accepts is never
    too far ahead. The caller supplies that bound (peers/health_probes.py); the sender cannot.
@@ -60,6 +60,13 @@ from tallystick_node.consensus.actions import (
     Role,
     Send,
 )
+from tallystick_node.consensus.append_validation_queue import (
+    Append,
+    FutureBlock,
+    Inbox,
+    Passes,
+    parse_append,
+)
 from tallystick_node.consensus.block_continuity import Chain, ChainTip, block_place, changes_members
 from tallystick_node.consensus.elections import (
     LEADER_MESSAGE_BYTES,
@@ -72,7 +79,6 @@ from tallystick_node.consensus.elections import (
     successor_of,
     suppressed_while_stale,
 )
-from tallystick_node.consensus.inbox import Append, FutureBlock, Inbox, Passes, parse_append
 from tallystick_node.consensus.pending_writes import Writes
 from tallystick_node.consensus.sent_entries import SentEntries
 from tallystick_node.consensus.stale_replica import LogEnd, StaleReplicaGuard
@@ -257,7 +263,9 @@ class Consensus:
             self._step(peer, parsed)
 
     def receive_fast_path(self, peer: int, frame: bytes, now_ns: int, passes: Passes) -> bool:
-        """Handles an append on the fast path (inbox.py), or returns False with no effect."""
+        """Handles an append on the fast path (append_validation_queue.py), or returns False with no
+        effect.
+        """
         if peer != self._shown.leader_id or self._doubt is not None:
             return False
         latest_ns = now_ns + self._patience.max_clock_ahead_ns
