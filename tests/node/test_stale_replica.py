@@ -83,3 +83,20 @@ def test_a_stale_replica_waits_for_the_node_that_replaced_a_removed_one() -> Non
     guard.heard(4, 4, (4, 11), members={2, 4}, removed={3})
     assert not guard.allows(5, (4, 10))
     assert guard.allows(5, (4, 11))
+
+
+def test_a_stale_replica_waits_for_nodes_that_joined_after_the_copy() -> None:
+    """Nodes 4 and 5 were a majority of five together with this node."""
+    guard = StaleReplicaGuard({2, 3})
+    for peer in (2, 3):
+        guard.heard(peer, 4, (4, 10), members={2, 3, 4, 5})
+    assert guard.silent == (4, 5)
+
+
+def test_a_lagging_replacement_can_report_the_removal_later() -> None:
+    guard = StaleReplicaGuard({2, 3})
+    guard.heard(2, 4, (4, 10), members={2, 4}, removed={3})
+    guard.heard(4, 4, (4, 9), members={2, 3, 4})
+    assert (guard.silent, 4 in guard.peers) == ((3,), True)
+    guard.heard(4, 4, (4, 10), members={2, 4}, removed={3})
+    assert guard.silent == ()

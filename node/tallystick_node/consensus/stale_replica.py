@@ -34,9 +34,10 @@ A node recovered with an empty directory (admin/node_recovery.py) is the extreme
 starts with the genesis membership, so it waits instead for the peers that accepted its recovery.
 Everything that it lost predates the recovery and is on those peers.
 
-Neither kind of node waits for a peer that all responding peers report as removed. They have applied
-the removal, so they also have every entry that was committed before it. Later entries may be only
-on nodes that have joined since, so it waits for all members that those peers report instead.
+Both kinds of node also wait for every member that a responding peer reports, because lost entries
+may be only on nodes that joined after the copy was made. They do not wait for a peer that all
+responding peers report as removed. Those have applied the removal, so they have every entry that
+was committed before it.
 """
 
 import asyncio
@@ -207,11 +208,8 @@ class StaleReplicaGuard:
 
     @property
     def peers(self) -> frozenset[int]:
-        """The nodes whose reports count: those in this node's membership and, in place of a
-        removed one, all members that peers have reported.
-        """
-        is_skipping = (self._others & self._removed) - self._heard.keys()
-        return self._others | self._members if is_skipping else self._others
+        """The nodes whose reports count: the members that this node or any peer knows."""
+        return self._others | self._members
 
     @property
     def silent(self) -> tuple[int, ...]:
