@@ -12,6 +12,7 @@ knew an earlier installation therefore rejects a second one before it can vote.
 import hashlib
 import io
 import json
+import shutil
 import stat
 import zipfile
 import zlib
@@ -19,6 +20,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final, Self
+
+from cryptography import x509
 
 from tallystick.errors import InvalidArgument
 from tallystick.texts.text_files import read_json
@@ -28,13 +31,14 @@ from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.genesis import Genesis, GenesisNode
 from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.ids import PublicKey
+from tallystick_ledger.signing.keys import is_acceptable_key
 from tallystick_node.admin.join import FINGERPRINT_DIGITS
 from tallystick_node.admin.key_backup import KEPT_FILES
 from tallystick_node.config import CONFIG_FILE
 from tallystick_node.consensus.stale_replica import note_copy
-from tallystick_node.directory_sync import is_unused, replace_file
+from tallystick_node.directory_sync import is_unused, replace_file, sync_directory
 from tallystick_node.errors import AlreadyInitialisedError, NotInitialisedError, WrongStoreError
-from tallystick_node.peers.certificates import is_good_certificate
+from tallystick_node.peers.certificates import is_good_certificate, is_issued_by
 from tallystick_node.peers.identity import (
     CA_CERTIFICATE_FILE,
     CERTIFICATE_FILE,
@@ -99,8 +103,12 @@ class KeyRequest:
                 bytes.fromhex(content["cosigner_key"]),
             )
             pem = found.certificate
-            is_self_signed = is_good_certificate(pem, pki.transport_identity(pem), pem)
-            if content["format"] != _REQUEST_FORMAT or not is_self_signed:
+            (certificate,) = x509.load_pem_x509_certificates(pem)
+            is_own = pki.names_in(pem) == [pki.node_name(found.raft_id)]
+            is_sound = is_issued_by(certificate, certificate) and is_acceptable_key(
+                found.cosigner_key
+            )
+            if content["format"] != _REQUEST_FORMAT or not (is_own and is_sound):
                 raise ValueError(path)
         except (AttributeError, LookupError, OverflowError, TypeError, ValueError) as error:
             raise InvalidArgument(
@@ -119,6 +127,10 @@ class KeyRequest:
             "cosigner_key": self.cosigner_key.hex(),
         }
         return json.dumps(content, indent=1) + "\n"
+
+    @property
+    def keys(self) -> set[bytes]:
+        return {pki.transport_identity(self.certificate), self.ledger_key, self.cosigner_key}
 
     @property
     def genesis_node(self) -> GenesisNode:
@@ -202,27 +214,45 @@ class Bundle:
     def install(self, directory: Path) -> None:
         """Creates the node in an unused directory, or in the one that has its private keys.
 
+        An interrupted installation can be repeated with the same bundle.
+
         Raises:
             NodeError: The directory holds a node or other files, or lacks the node's keys.
             OSError: A file cannot be written.
         """
+        # The settings get their name last, so an interrupted installation has never started.
+        settings = directory / f"{CONFIG_FILE}.{self.fingerprint}"
+        if settings.exists():
+            shutil.rmtree(directory / DATABASE_DIRECTORY, ignore_errors=True)
+            for name in (INCARNATION_FILE, GENESIS_FILE):
+                (directory / name).unlink(missing_ok=True)
+        else:
+            self._require_suitable(directory)
+            directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+            replace_file(settings, self.files[CONFIG_FILE], is_private=True)
+        if self.has_keys:
+            self.unpack(directory, *(n for n in self.files if n.startswith(IDENTITY_DIRECTORY)))
+        try:
+            initialise(directory, self.files[GENESIS_FILE], self.raft_id)
+        except WrongStoreError:  # the genesis does not list the directory's keys
+            settings.unlink()
+            raise
+        note_copy(directory)
+        self.unpack(directory, CA_PATH, CERTIFICATE_PATH)
+        settings.rename(directory / CONFIG_FILE)
+        sync_directory(directory)
+
+    def _require_suitable(self, directory: Path) -> None:
         for name in (INCARNATION_FILE, DATABASE_DIRECTORY, GENESIS_FILE, CONFIG_FILE):
             if (directory / name).exists():
                 raise AlreadyInitialisedError(
                     f"{directory / name} exists: a node is already installed there, and a bundle "
                     "never replaces its data"
                 )
-        if self.has_keys:
-            if not is_unused(directory):
-                raise WrongStoreError(f"{directory} is not empty: a node needs its own directory")
-            self.unpack(directory, *(n for n in self.files if n.startswith(IDENTITY_DIRECTORY)))
-        elif not (directory / _KEY_PATH).exists():
+        if self.has_keys and not is_unused(directory):
+            raise WrongStoreError(f"{directory} is not empty: a node needs its own directory")
+        if not self.has_keys and not (directory / _KEY_PATH).exists():
             raise NotInitialisedError(
                 f"neither the bundle nor {directory} has the keys of node {self.raft_id}: pass "
                 "the directory that `tallystick node request` created"
             )
-        # This verifies that the genesis lists the directory's keys.
-        initialise(directory, self.files[GENESIS_FILE], self.raft_id)
-        note_copy(directory)
-        # The settings come last, so an interrupted installation cannot start.
-        self.unpack(directory, CA_PATH, CERTIFICATE_PATH, CONFIG_FILE)

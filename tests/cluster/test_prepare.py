@@ -10,6 +10,7 @@ import zipfile
 from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 from tests.cluster.nodes import until
@@ -18,6 +19,9 @@ from typer.testing import CliRunner
 from tallystick.cli import app
 from tallystick.errors import TallystickError
 from tallystick.profile import load_profile
+from tallystick_admin import bundles
+from tallystick_admin.commands import move
+from tallystick_admin.commands.addresses import NodeAddresses
 from tallystick_cluster import pki
 from tallystick_cluster.layout import free_addresses
 from tallystick_node.admin import key_backup
@@ -138,18 +142,21 @@ def test_a_founder_sends_and_receives_no_secrets() -> None:
     assert "has another request" in error_of(f"prepare ledger {THREE} {request} {request}")
     Path("bad.json").write_text(Path("founder/request.json").read_text().replace("MII", "MIJ"))
     assert "is not a key request" in error_of(f"prepare ledger {THREE} --request bad.json")
-    run(f"prepare ledger {THREE} {request}")
+    second = run(f"prepare ledger {THREE} {request}")["nodes"][1]
+    install = f"node install ledger/node-2.zip --fingerprint {second['fingerprint'][:16]}"
+    for option in ("", f"--fingerprint {second['fingerprint'][:15]}", f"--fingerprint {'0' * 16}"):
+        assert "was not confirmed" in error_of(f"node install ledger/node-2.zip founder {option}")
     sent = Path("founder/request.json").read_bytes() + b"".join(files_in("ledger").values())
     for name in ("node-key.pem", "ledger.seed", "cosigner.seed"):
         secret = Path("founder/identity", name).read_bytes()
         assert secret not in sent
         assert secret.hex().encode() not in sent
-    assert "has the keys of node 2" in error_of("node install ledger/node-2.zip empty")
+    assert "has the keys of node 2" in error_of(f"{install} empty")
     before = files_in("other")
-    assert "do not match those of node 2" in error_of("node install ledger/node-2.zip other")
+    assert "do not match those of node 2" in error_of(f"{install} other")
     assert "founder is not empty" in error_of("node install ledger/node-1.zip founder")
     assert files_in("other") == before
-    run("node install ledger/node-2.zip founder")
+    run(f"{install} founder")
     assert "b.example" in pki.names_in(Path("keep/founder/identity/node.pem").read_bytes())
 
 
@@ -176,6 +183,40 @@ def test_a_read_only_parent_only_causes_a_warning(monkeypatch: pytest.MonkeyPatc
     saved = {str(path.relative_to("stick")) for path in files_in("stick")}
     assert saved == set(key_backup.KEPT_FILES) - {"nodes.bin"}
     assert "is a node's directory" in error_of("node save-keys node other")
+
+
+@pytest.mark.thorough
+def test_an_interrupted_installation_is_repeated(monkeypatch: pytest.MonkeyPatch) -> None:
+    run(f"prepare ledger {THREE}")
+    with monkeypatch.context() as patch:
+        patch.setattr(bundles, "note_copy", Mock(side_effect=OSError(errno.ENOSPC, "No space")))
+        assert "No space" in error_of("node install ledger/node-1.zip node")
+    assert "already installed" in error_of("node install ledger/node-2.zip node")
+    run("node install ledger/node-1.zip node")
+    run("node install ledger/node-2.zip second")
+    for _ in range(2):
+        run("node save-keys node stick")
+    assert "keys of another node" in error_of("node save-keys second stick")
+
+
+@pytest.mark.parametrize("name", ["certificate", "cosigner_key"])
+def test_two_founders_cannot_share_a_key(name: str) -> None:
+    paths = [Path(run(f"node request {each} --raft-id {each}")["file"]) for each in (1, 2)]
+    first, second = (json.loads(each.read_text()) for each in paths)
+    paths[1].write_text(json.dumps(second | {name: first[name]}))
+    error = error_of(f"prepare ledger {THREE} --request {paths[0]} --request {paths[1]}")
+    assert ("is not a key request" if name == "certificate" else "has a key of node 1") in error
+
+
+@pytest.mark.thorough
+def test_derived_ports_follow_a_move() -> None:
+    run("prepare ledger --host a")
+    run("node install ledger/node-1.zip node")
+    identity, place = NodeIdentity.load(Path("node"), 1), NodeAddresses("b:7402", "b:7502")
+    approved = Mock(certificate=identity.certificate_pem)
+    move._install(approved, identity, NodeConfig.load(Path("node")), place)
+    now = NodeConfig.load(Path("node"))
+    assert (now.listen_links, now.listen_metrics) == ("0.0.0.0:7702", "127.0.0.1:7602")
 
 
 class Hosts(ExitStack):
@@ -218,10 +259,10 @@ def hosts(monkeypatch: pytest.MonkeyPatch) -> Iterator[Hosts]:
     monkeypatch.setenv("TALLYSTICK_PROFILE", "ledger")
     with Hosts() as made:
         run("node request 2/node --raft-id 2")
-        run(f"prepare ledger {made.options} --request 2/node/request.json")
-        for raft_id in made.addresses:
+        prepared = run(f"prepare ledger {made.options} --request 2/node/request.json")["nodes"]
+        for raft_id, bundle in zip(made.addresses, prepared, strict=True):
             shutil.copy(f"ledger/node-{raft_id}.zip", "sent.zip")
-            run(f"node install sent.zip {raft_id}/node")
+            run(f"node install sent.zip {raft_id}/node --fingerprint {bundle['fingerprint']}")
         for path in (Path("1"), *Path("1").rglob("*")):  # what Kubernetes' fsGroup does
             path.chmod(path.stat().st_mode | (0o2770 if path.is_dir() else 0o660))
         made.start(1, 2, 3)

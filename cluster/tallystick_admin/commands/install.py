@@ -14,10 +14,17 @@ from tallystick.texts.text_files import write_text
 from tallystick_admin.bundles import REQUEST_FILE, Bundle, KeyRequest
 from tallystick_cluster.commands.error_conversion import command_errors
 from tallystick_ledger.limits import MAX_NODES
+from tallystick_node.admin.join import FEWEST_DIGITS
 from tallystick_node.admin.key_backup import advice, keep, try_keep
 from tallystick_node.config import NodeConfig
 from tallystick_node.directory_sync import is_unused
-from tallystick_node.peers.identity import INCARNATION_FILE, NodeIdentity
+from tallystick_node.errors import NodeError
+from tallystick_node.peers.identity import (
+    GENESIS_FILE,
+    IDENTITY_DIRECTORY,
+    INCARNATION_FILE,
+    NodeIdentity,
+)
 
 _Directory = Annotated[Path, typer.Argument(help="Data directory of the node.")]
 
@@ -41,13 +48,21 @@ def request(
     Report(
         {"raft_id": raft_id, "file": str(path)},
         f"Send {path}, which contains no secrets, to whoever prepares the ledger. Install the "
-        f"bundle that you get back: tallystick node install node-{raft_id}.zip {directory}",
+        f"bundle that you get back: tallystick node install node-{raft_id}.zip {directory} "
+        "--fingerprint DIGITS",
     ).print(as_json=as_json)
 
 
 def install(
     file: Annotated[Path, typer.Argument(help="Bundle written by `tallystick prepare`.")],
     directory: _Directory,
+    fingerprint: Annotated[
+        str | None,
+        typer.Option(
+            help=f"At least {FEWEST_DIGITS} digits of the fingerprint that `prepare` printed, "
+            "obtained separately. Required for a bundle that answers a `node request`."
+        ),
+    ] = None,
     as_json: JsonOption = False,
 ) -> None:
     """Create a founding node from its bundle, and delete the bundle.
@@ -56,6 +71,7 @@ def install(
     """
     with command_errors(directory):
         bundle = Bundle.read(file)
+        _check_fingerprint(bundle, fingerprint)
         bundle.install(directory)
         (directory / REQUEST_FILE).unlink(missing_ok=True)
     kept, warning = try_keep(directory)
@@ -81,6 +97,30 @@ def install(
         typer.echo(warning, err=True)
 
 
+def _check_fingerprint(bundle: Bundle, typed: str | None) -> None:
+    """A bundle without keys may travel openly, and anybody can make one for a founder's keys."""
+    if typed is None and bundle.has_keys:
+        return
+    digits = (typed or "").strip().lower()
+    if len(digits) < FEWEST_DIGITS or not bundle.fingerprint.startswith(digits):
+        raise InvalidArgument(
+            "The bundle's fingerprint was not confirmed, so nothing was installed.",
+            advice=f"Get at least {FEWEST_DIGITS} digits from whoever prepared the ledger, over a "
+            "separate channel, and pass them with --fingerprint. If they do not match, the bundle "
+            "was altered in transit.",
+        )
+
+
+def _is_other_node(target: Path, identity: NodeIdentity) -> bool:
+    """Returns whether a directory has keys, other than an earlier backup of this node's."""
+    if not (target / IDENTITY_DIRECTORY).exists():
+        return False
+    with suppress(OSError, NodeError):
+        is_same_ledger = (target / GENESIS_FILE).read_bytes() == identity.genesis_bytes
+        return not is_same_ledger or NodeConfig.load(target).raft_id != identity.raft_id
+    return True
+
+
 def save_keys(
     directory: _Directory,
     target: Annotated[
@@ -91,10 +131,15 @@ def save_keys(
 ) -> None:
     """Write or update a node's key backup. The node may be running."""
     with command_errors(directory):
-        NodeIdentity.load(directory, NodeConfig.load(directory).raft_id)
+        identity = NodeIdentity.load(directory, NodeConfig.load(directory).raft_id)
         if target is not None and (target / INCARNATION_FILE).exists():
             raise InvalidArgument(
                 f"{target} is a node's directory.", advice="Choose another directory."
+            )
+        if target is not None and _is_other_node(target, identity):
+            raise InvalidArgument(
+                f"{target} has the keys of another node.",
+                advice="Give each node's key backup its own directory.",
             )
         copy = keep(directory, target)
     Report({"kept": str(copy)}, advice(copy)).print(as_json=as_json)

@@ -20,7 +20,7 @@ from tallystick.cli.support.output import Report
 from tallystick.errors import InvalidArgument
 from tallystick.errors.missing_extras import not_installed
 from tallystick.texts.text_files import read_text, write_text
-from tallystick_admin.commands.addresses import NodeAddresses, host_of, is_loopback
+from tallystick_admin.commands.addresses import NodeAddresses, host_of, is_loopback, ports_of
 from tallystick_admin.commands.join import read_join_file, require_place, sign, with_proposal
 from tallystick_cluster.agreed_membership import has_recorded_address
 from tallystick_cluster.commands.error_conversion import command_errors
@@ -159,6 +159,11 @@ def _install(
         own[name] = after
         if (listen := settings.get(f"listen_{name}")) is not None:
             settings[f"listen_{name}"] = _listen_address(str(listen), before, after)
+    before_ports, after_ports = (ports_of({1: each})[1] for each in (old, place))
+    for name, port in (("listen_links", "direct"), ("listen_metrics", "metrics")):
+        host, _, listened = str(settings.get(name, "")).rpartition(":")
+        if listened == str(getattr(before_ports, port)):  # it was derived from the client port
+            settings[name] = f"{host}:{getattr(after_ports, port)}"
     replace_file(identity.certificate_path, file.certificate)
     write_text(directory / CONFIG_FILE, settings.as_string())
     with suppress(OSError):  # a system service may be restricted to its own directory

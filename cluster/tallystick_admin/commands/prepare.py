@@ -208,6 +208,12 @@ def _read_requests(paths: Sequence[Path], node_count: int) -> dict[int, KeyReque
                 f"{path} is for node {request.raft_id}, which {why}.",
                 advice="A node's --raft-id is its position among the --host options.",
             )
+        for other in requests.values():
+            if request.keys & other.keys:
+                raise InvalidArgument(
+                    f"{path} has a key of node {other.raft_id}.",
+                    advice="Each founder must run `tallystick node request` on their own host.",
+                )
         requests[request.raft_id] = request
     return requests
 
