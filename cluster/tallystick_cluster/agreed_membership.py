@@ -128,8 +128,8 @@ def has_recorded_address(
 def agreed_restorations(client: Client, membership: Membership) -> bytes:
     """Returns the RESTORED file that a majority reports, or b"" if the ledger was never restored.
 
-    A new node that starts without it is rejected for good, so one node's word is not enough. Call
-    this after the invitation: nodes do not respond while their log is empty.
+    A new node that starts without it is rejected permanently, so one node's word is not enough.
+    Call this after the invitation: nodes do not respond while their log is empty.
 
     Raises:
         ConnectionFailed: Too few nodes agree.

@@ -338,7 +338,7 @@ def test_clients_that_cannot_work_are_refused() -> None:
         AsyncClient(["a:1"], genesis, tls=None)
     with pytest.raises(errors.ConfigurationError, match="Invalid genesis"):
         AsyncClient(["a:1"], b"short", tls=None)
-    with pytest.raises(errors.ConfigurationError, match="principal of this key is unknown"):
+    with pytest.raises(errors.ConfigurationError, match="key's principal is unknown"):
         AsyncClient(["a:1"], make_genesis(), tls=None, signer=SigningKey(SEED))
     client = AsyncClient(["a:1"], make_genesis(), tls=None)
     with pytest.raises(errors.ConfigurationError, match="no signing key"):

@@ -265,7 +265,7 @@ def test_a_client_never_trusts_the_authorities_of_its_machine() -> None:
 
 
 async def test_a_change_that_is_proved_by_a_later_checkpoint_is_rejected() -> None:
-    """A backup could not use the proof, and the profile would keep it for good."""
+    """A backup could not use the proof, and the profile would keep it permanently."""
     ledger = Ledger()
     ledger.invite(4)
     exact = ledger.step(NodeRole.LEARNER, 4, 1, (1, 2, 3))

@@ -138,6 +138,7 @@ async def test_a_link_that_breaks_loses_nothing_and_doubles_nothing(
 ) -> None:
     async with ledger(tmp_path) as (node, _, client):
         link = await until_linked(client)
+        await make_principals(client)  # a link that has never responded is not tried again soon
         monkeypatch.setattr(
             direct_connections, "encode_submit_response", lambda _: link.end() or b""
         )

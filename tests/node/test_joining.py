@@ -177,7 +177,8 @@ def test_a_certificate_never_passes_for_another_node(tmp_path: Path, host: str) 
 
 
 def test_a_node_is_somewhere(tmp_path: Path) -> None:
-    answer = _make(INVITATION, tmp_path / "node", NodeAddresses("node4.example:1", "nowhere"))
+    place = NodeAddresses("node4.example:1", "nowhere")
+    answer = make_keys(INVITATION, tmp_path / "node", place, NodeOperation.INVITE)
     with pytest.raises(ConfigurationError, match="Invalid endpoint: 'nowhere'"):
         _check(answer, answer.fingerprint, MEMBERSHIP)
 

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 ELSEWHERE: Final = {
     *("GetEnvelope", "ListRecords", "Watch", "GetReceipt"),
     *("ListReads", "ListOperatorActs", "GetOrders", "GetNames", "ListNames"),
-    "GetBlocks",
+    *("GetBlocks", "/tallystick.v1.Monitoring/ReportBackup"),
 }
 
 

@@ -251,7 +251,7 @@ async def test_a_recovery_changes_no_other_node(node: Node) -> None:
         (lambda each: replace(each, number=0), "a newer recovery"),
         (
             lambda each: replace(each, incarnations={**each.incarnations, 4: bytes(16)}),
-            "the membership has changed",
+            "disagree on the membership",
         ),
         (
             lambda each: replace(each, incarnations={**each.incarnations, 3: LOST}),
@@ -419,7 +419,7 @@ async def test_a_recovery_names_all_nodes_of_today(node: Node) -> None:
     """A recovery that omits a node, or predates its joining, could bypass that node."""
     before = recovery_of(node)
     node.recoveries.change_members(with_fourth(node))
-    await refused(node.recoveries.answer(2, signed(before)), "the membership has changed")
+    await refused(node.recoveries.answer(2, signed(before)), "disagree on the membership")
     now = replace(before, incarnations={**before.incarnations, 4: fingerprint(INCARNATIONS[4])})
     answer = Standing.decode(await node.recoveries.answer(2, signed(now)))
     assert Membership.from_rows(node.genesis, answer.nodes).members.keys() == {1, 2, 3, 4}

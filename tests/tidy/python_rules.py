@@ -111,12 +111,13 @@ _NODE: Final = frozenset(
     }
 )
 _CLUSTER: Final = frozenset({"psutil", "rich", "typer"})
+_S3: Final = frozenset({"boto3", "botocore", "urllib3"})
 THIRD_PARTY: Final[dict[str, frozenset[str]]] = {
     "tallystick_ledger": frozenset({"nacl"}),
     "tallystick": _SDK | {"h11", "pyarrow"},  # pyarrow is an extra, loaded where it is used
     "tallystick_node": _SDK | _NODE,
     "tallystick_cluster": _SDK | _NODE | _CLUSTER | {"pytest"},  # pytest loads `testing` itself
-    "tallystick_admin": _SDK | _NODE | _CLUSTER | {"boto3", "botocore", "urllib3"},  # the s3 extra
+    "tallystick_admin": _SDK | _NODE | _CLUSTER | _S3 | {"tomlkit"},
     "tallystick_demo": _SDK | _NODE | _CLUSTER,
 }
 

@@ -119,7 +119,7 @@ class Signers:
         if signer is None and self.read_principal is not None:
             return self.read_principal
         raise ConfigurationError(
-            "Cannot sign: the principal of this key is unknown.",
+            "The key's principal is unknown.",
             advice="Specify the principal, or pass a Signer.",
         )
 

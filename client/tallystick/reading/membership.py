@@ -41,13 +41,13 @@ from tallystick.transport.background_tasks import BackgroundTasks
 from tallystick.transport.grpc_channels import proxy_variable
 from tallystick.transport.nodes import GET_MEMBERS, Node, NodePool, NotConnected
 from tallystick.transport.unverified_members import get_members_unverified
+from tallystick_ledger import records
 from tallystick_ledger.errors import LedgerError, ProofError
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.members_file import History, MembersFile
 from tallystick_ledger.limits import ADDRESSES_BYTES
 from tallystick_ledger.proofs.checkpoints import Checkpoint
 from tallystick_ledger.proofs.receipts import SignedReceipt
-from tallystick_ledger.records import Members, decode
 from tallystick_proto.v1 import ledger_pb2
 
 _Fetch = Callable[[int], Awaitable[ledger_pb2.GetMembersResponse]]
@@ -303,7 +303,7 @@ async def _read(fetch: _Fetch, known: _Update) -> _Update:
 def _is_proved_too_late(step: SignedReceipt) -> bool:
     """Whether a MEMBERS record is proved by a later checkpoint, which a backup cannot use."""
     size = Checkpoint.parse(step.checkpoint.text).size
-    return isinstance(decode(step.record), Members) and size != step.leaf_index + 1
+    return isinstance(records.decode(step.record), records.Members) and size != step.leaf_index + 1
 
 
 def _length(news: _Update) -> int:

@@ -94,10 +94,9 @@ class Delivery(ABC, Generic[Outcome]):
             elif step.node_failed:
                 self._pool.failed(node)
             hints_in_a_row = hints_in_a_row + 1 if redirected else 0
-            if hints_in_a_row > limits.MAX_HINTS_IN_A_ROW:  # the hints may form a cycle
-                self._pool.failed(self._pool.target)
-                hints_in_a_row = 0
-            if not hints_in_a_row:
+            if redirected and not hints_in_a_row % (limits.MAX_HINTS_IN_A_ROW + 1):
+                self._pool.failed(self._pool.target)  # the hints may form a cycle
+            if not redirected or hints_in_a_row > limits.MAX_HINTS_IN_A_ROW:
                 await asyncio.sleep(backoff.next_delay_s(step.retry_after_s))
 
     async def _try(self, node: Node, batch: list[Waiting[Outcome]]) -> Step:

@@ -44,6 +44,13 @@ if TYPE_CHECKING:
 RECOVERY_FILE: Final = "recovery.txt"
 
 _Json = Annotated[bool, typer.Option("--json", help="Print the result as one JSON object.")]
+_Profile = Annotated[
+    Path | None,
+    typer.Option(
+        help="Client profile of the ledger, used to find the other nodes if they have all moved or "
+        "been replaced since the key backup was made."
+    ),
+]
 _Key = Annotated[
     Path | None,
     typer.Option("--key", help="Operator key file with which to approve the recovery immediately."),
@@ -69,13 +76,7 @@ def recover(
         ),
     ] = None,
     key: _Key = None,
-    profile: Annotated[
-        Path | None,
-        typer.Option(
-            help="Client profile of the ledger, used to find the other nodes if they have all "
-            "moved or been replaced since the key backup was made."
-        ),
-    ] = None,
+    profile: _Profile = None,
     as_json: _Json = False,
 ) -> None:
     """Recover a node that lost its disk, using its key backup and the same Raft ID.

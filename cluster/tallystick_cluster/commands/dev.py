@@ -101,8 +101,7 @@ def dev(
     """
     if upstream and not (model or prices):
         raise InvalidArgument(
-            "--upstream requires the name of the model to sell.",
-            advice="Pass either --model or --prices.",
+            "--upstream requires a model to sell.", advice="Pass either --model or --prices."
         )
     default = {model or demo_gateway.MODEL: demo_gateway.PRICES}
     sold = read_prices(prices, place.UNIT) if prices else default
