@@ -5,6 +5,7 @@ reproduces on every machine. To search for new examples, run `pytest --hypothesi
 
 Tests run on xdist workers. Cluster tests wait for elections and must not disturb each other, so
 they are limited to two workers: one for `tests/cluster`, which kills nodes, and one for the rest.
+The thorough suite has so many of the former that they get two workers.
 Tests marked `patient` may run alongside them, since they kill no node and mostly wait for a card to
 take effect. All other tests are distributed by module.
 
@@ -22,6 +23,7 @@ from collections.abc import Generator
 from functools import cache
 from pathlib import Path
 from typing import Final
+from zlib import crc32
 
 import pytest
 from hypothesis import HealthCheck, settings
@@ -79,7 +81,10 @@ class _ClustersInTurn(LoadScopeScheduling):  # type: ignore[misc]  # it has no t
         module = nodeid.partition("::")[0]
         if _place(module):
             return module
-        return "nodes die" if module.startswith("tests/cluster/") else "nodes are used"
+        if not module.startswith("tests/cluster/"):
+            return "nodes are used"
+        is_thorough = self.config.option.markexpr == "thorough"
+        return f"nodes die {crc32(module.encode()) % 2 if is_thorough else 0}"
 
 
 @cache

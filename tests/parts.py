@@ -9,7 +9,7 @@ from zlib import crc32
 
 COUNT: Final = 3
 # Chosen so that the parts take about equally long, including the suites that `.ci/run` adds to
-# each. The clusters in `tests/cluster` run serially, so their sum counts.
+# each. The clusters in `tests/cluster` share two workers, so their sum counts.
 _SALT: Final = b"25137"
 _SPLIT: Final = frozenset(
     {"tests/differential/test_campaign.py", "tests/differential/test_mutants.py"}
