@@ -206,7 +206,7 @@ def admit(
             "raft_id": raft_id,
             "addresses": addresses,
             "missing_signatures": approval.missing,
-            "delivered": approval.is_delivered,
+            **({"delivered": approval.is_delivered} if rekey else {}),
         },
         f"{once_signed(approval.missing, f'Node {raft_id} {done}.')} {todo}",
         [("certificate for", ", ".join(pki.names_in(approval.file.certificate)))],
