@@ -159,7 +159,9 @@ def _install(
         own[name] = after
         if (listen := settings.get(f"listen_{name}")) is not None:
             settings[f"listen_{name}"] = _listen_address(str(listen), before, after)
-    before_ports, after_ports = (ports_of({1: each})[1] for each in (old, place))
+    before_ports, after_ports = (
+        ports_of({1: NodeAddresses(each.client, each.peer)})[1] for each in (old, place)
+    )
     for name, port in (("listen_links", "direct"), ("listen_metrics", "metrics")):
         host, _, listened = str(settings.get(name, "")).rpartition(":")
         if listened == str(getattr(before_ports, port)):  # it was derived from the client port
