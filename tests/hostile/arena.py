@@ -186,13 +186,13 @@ async def pay(
         payer: The paying party. Defaults to the first one.
     """
     served = Served()
-    started_s = time.monotonic()
 
     def over() -> bool:
         return until() if callable(until) else time.monotonic() - started_s > until
 
     async with channel(arena.target, arena.ca_pem) as through:
         submit = submitter(through)
+        started_s = time.monotonic()  # only now: finding the leader can take seconds under attack
 
         async def work() -> None:
             while not over():
