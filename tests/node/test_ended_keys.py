@@ -74,6 +74,9 @@ async def test_open_lanes_end_with_their_keys(cluster):
             "both have dialled both lanes again",
         )
     had = thief.running.status().last_index
+    await cluster.until(lambda: not thief.running.leader_id, "it has lost its leader")
+    # The default waits until all nodes know the leader.
+    cluster.leader_or_none = lambda: next((e for e in others if e.running.may_propose), None)
     await cluster.commit(2)
     assert thief.running.status().last_index == had
     for node in others:
