@@ -5,7 +5,7 @@ reproduces on every machine. To search for new examples, run `pytest --hypothesi
 
 Tests run on xdist workers. Cluster tests wait for elections and must not disturb each other, so
 they are limited to two workers: one for `tests/cluster`, which kills nodes, and one for the rest.
-The thorough suite has so many of the former that they get two workers.
+In the thorough suite, `tests/cluster` gets two workers because it has many more tests there.
 Tests marked `patient` may run alongside them, since they kill no node and mostly wait for a card to
 take effect. All other tests are distributed by module.
 

@@ -73,8 +73,8 @@ MAX_FULL_ANSWERS: Final = 5
 # timeout.
 MEMBERS_EVERY_S: Final = 600.0
 MEMBERS_TIMEOUT_S: Final = 5.0
-# How often the membership is fetched from one address whose certificate is from an unknown CA. It
-# is also the timeout, so fetches do not overlap. A read's default deadline allows a second one.
+# How often a client asks every address for the membership after meeting an unknown CA. A read's
+# default deadline allows a second fetch.
 UNVERIFIED_FETCH_EVERY_S: Final = 10.0
 # That fetch waits this long for the slowest address, so that an honest node is heard.
 UNVERIFIED_FETCH_TIMEOUT_S: Final = 5.0

@@ -21,6 +21,7 @@ This module never reads the clock. Validity periods are based on the caller's `n
 
 import hashlib
 import os
+import re
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from datetime import UTC, date, datetime, timedelta
@@ -103,6 +104,11 @@ def node_name(raft_id: int) -> str:
     if not 1 <= raft_id <= MAX_RAFT_ID:
         raise ValueError(f"invalid Raft ID: {raft_id}. Expected a number from 1 to 2^64 - 1")
     return f"node-{raft_id}"
+
+
+def names_other_node(host: str, raft_id: int) -> bool:
+    """Returns whether a certificate for `host` would identify a node other than `raft_id`."""
+    return re.fullmatch(r"node-[0-9]+", host) is not None and host != node_name(raft_id)
 
 
 def make_ca(*, now_ns: int, cluster_name: str = "tallystick") -> CertificateAuthority:

@@ -119,8 +119,7 @@ class Signers:
         if signer is None and self.read_principal is not None:
             return self.read_principal
         raise ConfigurationError(
-            "The key's principal is unknown.",
-            advice="Specify the principal, or pass a Signer.",
+            "The key's principal is unknown.", advice="Specify the principal, or pass a Signer."
         )
 
     def key_to_read(

@@ -14,7 +14,7 @@ from tallystick.texts.text_files import write_text
 from tallystick_admin.bundles import REQUEST_FILE, Bundle, KeyRequest
 from tallystick_cluster.commands.error_conversion import command_errors
 from tallystick_ledger.limits import MAX_NODES
-from tallystick_node.admin.join import FEWEST_DIGITS
+from tallystick_node.admin.join import FEWEST_DIGITS, confirms
 from tallystick_node.admin.key_backup import advice, keep, try_keep
 from tallystick_node.config import NodeConfig
 from tallystick_node.directory_sync import is_unused
@@ -101,8 +101,7 @@ def _check_fingerprint(bundle: Bundle, typed: str | None) -> None:
     """A bundle without keys may travel openly, and anybody can make one for a founder's keys."""
     if typed is None and bundle.has_keys:
         return
-    digits = (typed or "").strip().lower()
-    if len(digits) < FEWEST_DIGITS or not bundle.fingerprint.startswith(digits):
+    if not confirms(typed or "", bundle.fingerprint):
         raise InvalidArgument(
             "The bundle's fingerprint was not confirmed, so nothing was installed.",
             advice=f"Get at least {FEWEST_DIGITS} digits from whoever prepared the ledger, over a "

@@ -6,7 +6,6 @@ the fingerprint and the requested certificate names are checked before an operat
 """
 
 import os
-import re
 import time
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
@@ -48,7 +47,7 @@ from tallystick_ledger.ids import TimestampNs
 from tallystick_ledger.limits import MAX_RAFT_ID
 from tallystick_ledger.records import Node, NodeDetails, NodeKeys, NodeOperation, NodeRole
 from tallystick_ledger.signing.keys import SigningKey
-from tallystick_node.admin.join import FEWEST_DIGITS, JOINING_FILE, VALID_NS, JoinFile
+from tallystick_node.admin.join import FEWEST_DIGITS, JOINING_FILE, VALID_NS, JoinFile, confirms
 from tallystick_node.admin.key_backup import try_keep
 from tallystick_node.config import CONFIG_FILE
 from tallystick_node.directory_sync import is_unused
@@ -63,8 +62,6 @@ from tallystick_node.peers.identity import (
     initialise,
     transport_identity,
 )
-
-_NODE_NAME = re.compile(r"node-[0-9]+")
 
 
 def invite(
@@ -359,8 +356,8 @@ def _check(
     Raises:
         JoiningError: The file was altered, or claims another node's ID or address.
     """
-    details, typed = joining.details, fingerprint.strip().lower()
-    if len(typed) < FEWEST_DIGITS or not joining.fingerprint.startswith(typed):
+    details = joining.details
+    if not confirms(fingerprint, joining.fingerprint):
         raise JoiningError(
             "the fingerprint does not match. The file may have been altered in transit: get at "
             f"least {FEWEST_DIGITS} digits from the node's administrator"
@@ -395,7 +392,7 @@ def _check(
     for each in (*details.addresses.split(" "), *extra):
         require_address(each)
         host = host_of(each)
-        is_name = _NODE_NAME.fullmatch(host) and host != pki.node_name(joining.raft_id)
+        is_name = pki.names_other_node(host, joining.raft_id)
         is_odd = read_place(each.rpartition(":")[0]) is None  # such as *.example.org
         is_shared = host in taken and not is_loopback(host)
         if is_name or is_odd or (is_shared and not shared_host):
@@ -527,8 +524,6 @@ def require_place(host: str) -> NodeAddresses:
             f"Invalid host: {host!r}.",
             advice="Expected a host name such as node4.example.org, or HOST:CLIENT_PORT:PEER_PORT.",
         )
-    require_address(place.client)
-    require_address(place.peer)
     return place
 
 

@@ -57,11 +57,9 @@ def move(
     Send the resulting file to an operator, replace it with the approved file that you get back, and
     run the command again. Requires rules version 3.
     """
-    layout, place, path = (
-        ClusterLayout.around(directory),
-        require_place(host),
-        directory / MOVE_FILE,
-    )
+    layout = ClusterLayout.around(directory)
+    place = require_place(host)
+    path = directory / MOVE_FILE
     if layout is not None and not is_loopback(host_of(place.client)):
         raise InvalidArgument(
             f"Invalid host for a node of a local cluster: {host!r}.",

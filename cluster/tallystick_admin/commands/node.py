@@ -175,9 +175,7 @@ def run(directory: _Directory) -> None:
     try:
         run_node(directory)
     except NodeError as error:
-        raise CommandFailed(
-            f"{error}.",
-        ) from error
+        raise CommandFailed(f"{error}.") from error
 
 
 for _command in (invite, join, admit, remove, rekey, move, meet):

@@ -58,7 +58,6 @@ app = typer.Typer()
 _PORTS_FILE: Final = "ports.txt"
 _CLIENT_DIRECTORY: Final = "client"
 _WITH_PORT: Final = re.compile(r"(?P<host>.+):(?P<port>[0-9]+)")
-_NODE_NAME: Final = re.compile(r"node-[0-9]+")
 _OPEN_TO: Final = {
     "client": "clients",
     "direct": "clients (optional; map it to the same port)",
@@ -235,7 +234,7 @@ def _check_addresses(plan: _Plan) -> None:
         )
     for raft_id in plan.places:
         for name in _names(plan, raft_id):
-            if _NODE_NAME.fullmatch(name) and name != pki.node_name(raft_id):
+            if pki.names_other_node(name, raft_id):
                 raise InvalidArgument(
                     f"Node {raft_id} cannot have the host name {name}, which identifies another "
                     "node in certificates.",

@@ -193,6 +193,12 @@ class JoinFile:
         return self.nodes + row.encode()
 
 
+def confirms(typed: str, fingerprint: str) -> bool:
+    """Returns whether `typed` is a prefix of the fingerprint with at least `FEWEST_DIGITS`."""
+    digits = typed.strip().lower()
+    return len(digits) >= FEWEST_DIGITS and fingerprint.startswith(digits)
+
+
 def complete(directory: Path) -> None:
     """Installs the certificate and node table from a join file, if one is present.
 
