@@ -54,14 +54,15 @@ def pytest_configure() -> None:
     """Restores the default Ctrl-C handling, and gives each worker its own ports.
 
     A shell's background jobs ignore SIGINT, and their children inherit that. Without separate
-    ports, one worker could take a port that another has chosen but not yet bound.
+    ports, one worker could take a port that another has chosen but not yet bound. They lie below
+    the ports that subprocesses choose from, so these cannot take a stopped node's port either.
     """
     gc.set_threshold(50_000, 20, 50)  # the default garbage collection frequency costs seconds
     signal.signal(signal.SIGINT, signal.default_int_handler)
     worker = os.environ.get("PYTEST_XDIST_WORKER", "")
     if not worker:
         return
-    first, end = layout.FIRST_PORT, layout._first_outgoing_port()
+    first, end = 1_100, 6_000
     share = (end - first) // int(os.environ["PYTEST_XDIST_WORKER_COUNT"])
     first += share * int(worker.removeprefix("gw"))
     pytest.MonkeyPatch().setattr(layout, "FIRST_PORT", first)
