@@ -8,16 +8,19 @@ manual.
 
 Imports run downwards through this list:
 
-    commands, setup, server, litellm_hook    entry points
-    http/                                    connections, endpoints, and the relay of each call
-    service, paid_call, reload, x402         prices a request and holds its money
-    estimates, upstream, tokenizer           model servers, and counts that they did not report
-    apis/                                    one module per API: rebuilds requests, reads responses
-    billing/                                 usage, prices, holds and the journal
+    commands, cli/, server, litellm_hook       entry points
+    workers, housekeeping, reload, replicas    processes, and their periodic work
+    http/                                      connections, endpoints, and the relay of each call
+    setup, joining, administration             adds gateways, providers and customers
+    service, routing/, paid_call, x402         chooses an upstream, and holds the money for it
+    shared_state, api_keys, providers, store/  the database
+    estimates, upstream, tokenizer             model servers, and counts that they did not report
+    apis/                                      one module per API: its requests and responses
+    billing/                                   usage, prices, holds, the journal, the commission
     settings, limits, errors, json_codec
 """
 
-from tallystick_gateway.api_keys import ApiKeys
+from tallystick_gateway.api_keys import ApiKeys, Restrictions
 from tallystick_gateway.billing.payer import Payer
 from tallystick_gateway.server import Gateway, run
 from tallystick_gateway.settings import Route, Settings
@@ -27,6 +30,7 @@ __all__ = [
     "ApiKeys",
     "Gateway",
     "Payer",
+    "Restrictions",
     "Route",
     "Settings",
     "issue_api_key",

@@ -1,62 +1,76 @@
 """The gateway's API keys, which authenticate callers and determine who pays for their calls.
 
-An API key is 32 random bytes behind a prefix. Only its SHA-256 is stored; with that much
-entropy it needs no salt. Each entry also says what authorizes its holds: a SPEND key of the
-customer in a separate file, or a mandate, for which the gateway's own key is enough.
+An API key is 32 random bytes behind a prefix. Only its SHA-256 is stored; with that much entropy it
+needs no salt. Each key also says what authorizes its holds: an encrypted SPEND key of the customer,
+or mandates, for which the providers' own keys are enough.
 
-    {"keys": [{"name": "acme", "hash": "…", "account": "…", "principal": "…",
-               "spend_key": "acme.key", "mandate": "", "made_at": 1790000000, "revoked_at": 0}]}
-
-Commands edit the file while a gateway runs, which checks it for changes twice a second.
+Earlier releases kept them in `api-keys.json` and `spend-keys/`. Those files are moved into the
+database when it is opened.
 """
 
 import hashlib
 import json
 import logging
 import time
-from collections.abc import Callable
-from dataclasses import asdict, dataclass, replace
+from collections.abc import Iterable
+from contextlib import suppress
+from dataclasses import asdict, dataclass, fields, replace
 from pathlib import Path
-from typing import Final
+from typing import Annotated, Any, Final
 
-from tallystick import (
-    AccountId,
-    KeyFile,
-    MandateId,
-    PrincipalId,
-    Signer,
-    read_key_file,
-    write_key_file,
-)
+from pydantic import Field
+from sqlalchemy import ColumnElement, select
+
+from tallystick import AccountId, MandateId, PrincipalId, Signer, SigningKey, read_key_file
 from tallystick.environment import MACHINE
 from tallystick.texts.address_book import require_name
+from tallystick.texts.settings_files import Section
 from tallystick.texts.text_files import locked, read_json, write_text
-from tallystick_gateway import limits
 from tallystick_gateway.billing.payer import Payer
-from tallystick_gateway.errors import ConfigurationError
+from tallystick_gateway.errors import ConfigurationError, NameTaken, NotFound
+from tallystick_gateway.settings import Name
+from tallystick_gateway.store.database import Change, Database
+from tallystick_gateway.store.schema import API_KEYS, CUSTOMERS
 
 _LOG: Final = logging.getLogger("tallystick.gateway")
 PREFIX: Final = "sk-tally-"
-_FILE: Final = "api-keys.json"
-_DIRECTORY: Final = "spend-keys"
+_OLD_FILE: Final = "api-keys.json"
+_OLD_DIRECTORY: Final = "spend-keys"
 _SECRET_BYTES: Final = 32
-_PRIVATE: Final = 0o600
+_TAG_BYTES: Final = 16
+
+
+class Restrictions(Section):
+    """What an API key may do. 0 or an empty list means no restriction. See `ApiKey`."""
+
+    expires_at: int = Field(default=0, ge=0, lt=1 << 33, strict=True)
+    models: tuple[Annotated[str, Field(pattern=r"^[^\x00-\x1f]{1,256}$")], ...] = ()
+    providers: tuple[Name, ...] = ()
+    regions: tuple[Name, ...] = ()
+    rate_limit: int = Field(default=0, ge=0, le=1_000_000_000, strict=True)
 
 
 @dataclass(frozen=True, slots=True)
 class ApiKey:
-    """An API key as it is stored.
+    """An API key as it is stored. Ids are in hexadecimal, and times in seconds since 1970.
 
     Attributes:
         name: Its name; unique.
-        hash: SHA-256 of the whole key, in hexadecimal.
-        account: Id of the account that pays, in hexadecimal.
-        principal: Id of its owner.
-        spend_key: File of the SPEND key that signs holds; empty under a mandate.
-        mandate: Id of the mandate; empty with a SPEND key.
-        made_at: Seconds since 1970.
-        revoked_at: Likewise; 0 while it is valid.
+        hash: SHA-256 of the whole key.
+        account: The account that pays.
+        principal: That account's owner.
+        spend_key: The public SPEND key that signs holds; empty under mandates.
+        mandate: The mandate to the gateway's own provider, if there is one.
+        made_at: When it was created.
+        revoked_at: When it was revoked; 0 until then.
         discount: Its discount on the prices of routes, in basis points.
+        tag: The random `end_user` of its holds. It stays the same when the key is rotated.
+        mandates: Its mandates to other providers, as pairs of principal and mandate.
+        expires_at: When it stops working; 0 for never.
+        models: The models that it may call; empty for all.
+        providers: The providers that may serve it; empty for all.
+        regions: The regions in which it may be served; empty for all.
+        rate_limit: Its calls per minute, over all workers; 0 for no limit.
     """
 
     name: str
@@ -68,57 +82,71 @@ class ApiKey:
     made_at: int = 0
     revoked_at: int = 0
     discount: int = 0
+    tag: str = ""
+    mandates: tuple[tuple[str, str], ...] = ()
+    expires_at: int = 0
+    models: tuple[str, ...] = ()
+    providers: tuple[str, ...] = ()
+    regions: tuple[str, ...] = ()
+    rate_limit: int = 0
+
+    @property
+    def is_valid(self) -> bool:
+        """Whether the key is neither revoked nor expired."""
+        return not self.revoked_at and not 0 < self.expires_at <= time.time()
 
 
 class ApiKeys:
-    def __init__(self, directory: Path) -> None:
-        """Loads the keys in a gateway's directory.
+    """The API keys in a gateway's database. Running gateways apply changes within a second.
+
+    All methods block, and can raise `DatabaseUnavailable`.
+    """
+
+    def __init__(self, directory: Path, *, database: Database | None = None) -> None:
+        """Opens the keys of the gateway in a directory.
 
         Raises:
-            ConfigurationError: The file is damaged.
+            ConfigurationError: The database's settings or an old key file are invalid.
         """
-        self._directory = directory
-        self._path = directory / _FILE
-        self._payers: dict[str, tuple[str, Payer]] = {}
-        self._stamp: tuple[int, int] | None = None
-        self._checked_at = 0.0
-        self._reload()
+        self.database = database or Database(Path(directory))
+        if (path := Path(directory) / _OLD_FILE).exists():
+            with locked(path):
+                self._import(path)
 
-    def make(self, name: str, payer: Payer) -> str:
+    def make(
+        self, name: str, payer: Payer, restrictions: Restrictions | None = None, discount: int = 0
+    ) -> str:
         """Creates an API key that spends a customer's money, and returns its secret.
 
         Args:
             name: Its name.
-            payer: The account, with a SPEND key or a mandate. Give each API key a SPEND key of its
-                own, with a daily limit: a thief of the gateway's disk can spend no more than that.
+            payer: The account, with a SPEND key or mandates. Give each SPEND key a daily limit: a
+                thief of the database and its secret can spend no more than that.
+            restrictions: What it may do.
+            discount: Its discount in basis points.
 
         Raises:
             InvalidArgument: The name is invalid.
-            ConfigurationError: It is taken, or the files cannot be written.
+            ConfigurationError: It is taken.
         """
-        self.require_free(name)
         secret = _new_secret()
-        file = "" if payer.signer is None else f"{name}.key"
-        made = ApiKey(
-            name,
-            _hash(secret),
+        key = ApiKey(
+            require_name(name),
+            hash_of(secret),
             payer.account.hex(),
             payer.principal.hex(),
-            file,
-            "" if payer.mandate is None else payer.mandate.hex(),
-            int(time.time()),
+            mandate="" if payer.mandate is None else payer.mandate.hex(),
+            made_at=int(time.time()),
+            discount=discount,
+            mandates=tuple((to.hex(), mandate.hex()) for to, mandate in payer.mandates),
+            **dict(restrictions or Restrictions()),
         )
-
-        def add(keys: list[ApiKey]) -> list[ApiKey]:
-            self.require_free(name)
-            if payer.signer is not None:
-                held = KeyFile(payer.signer.key, payer.principal, name)
-                (self._directory / _DIRECTORY).mkdir(mode=0o700, exist_ok=True)
-                was_revoked = any(each.name == name for each in keys)
-                write_key_file(self._directory / _DIRECTORY / file, held, replace=was_revoked)
-            return [*(each for each in keys if each.name != name), made]
-
-        self._change(add)
+        with self.database.change() as change:
+            same_name = API_KEYS.c.name == name
+            change.connection.execute(API_KEYS.delete().where(same_name, API_KEYS.c.revoked_at > 0))
+            if change.connection.execute(select(API_KEYS.c.name).where(same_name)).first():
+                raise _taken(name)
+            self._insert(change, [(key, payer.signer)])
         return secret
 
     def require_free(self, name: str) -> None:
@@ -126,33 +154,28 @@ class ApiKeys:
 
         Raises:
             InvalidArgument: It is invalid.
-            ConfigurationError: A valid key has it. The name of a revoked key can be used again.
+            ConfigurationError: A key has it. The name of a revoked key can be used again.
         """
-        require_name(name)
-        if any(each.name == name and not each.revoked_at for each in self.all()):
-            raise ConfigurationError(
-                f"API key {name} already exists.",
-                advice=f"To replace its secret, run `tallystick gateway rotate {name}`.",
-            )
+        if self._select(API_KEYS.c.name == require_name(name), API_KEYS.c.revoked_at == 0):
+            raise _taken(name)
 
     def rotate(self, name: str) -> str:
-        """Replaces an API key's secret and returns the new secret. The key keeps its limit and
-        discount.
+        """Replaces an API key's secret and returns the new secret. All else stays the same.
 
         Raises:
             ConfigurationError: There is no such key, or it is revoked.
         """
         secret = _new_secret()
-
-        def with_new_secret(key: ApiKey) -> ApiKey:
+        with self.database.change() as change:
+            key, seed = self._decrypted(name)
             if key.revoked_at:
                 raise ConfigurationError(
                     f"The API key {name} is revoked.",
                     advice="Create it again with `tallystick gateway new-key`.",
                 )
-            return replace(key, hash=_hash(secret))
-
-        self._alter(name, with_new_secret)
+            key = replace(key, hash=hash_of(secret))
+            sealed = self.database.cipher(change).encrypt(seed, asdict(key))
+            _update(change, name, hash=key.hash, sealed=sealed)
         return secret
 
     def revoke(self, name: str) -> ApiKey:
@@ -161,8 +184,7 @@ class ApiKeys:
         Raises:
             ConfigurationError: There is no such key.
         """
-        now = int(time.time())
-        return self._alter(name, lambda key: replace(key, revoked_at=key.revoked_at or now))
+        return self._alter(name, revoked_at=self.get(name).revoked_at or int(time.time()))
 
     def set_discount(self, name: str, discount: int) -> None:
         """Sets an API key's discount in basis points (below 10,000), from its next call on.
@@ -170,7 +192,15 @@ class ApiKeys:
         Raises:
             ConfigurationError: There is no such key.
         """
-        self._alter(name, lambda key: replace(key, discount=discount))
+        self._alter(name, discount=discount)
+
+    def restrict(self, name: str, restrictions: Restrictions) -> ApiKey:
+        """Changes those restrictions of an API key that were passed to `Restrictions`.
+
+        Raises:
+            ConfigurationError: There is no such key.
+        """
+        return self._alter(name, **restrictions.model_dump(exclude_unset=True))
 
     def get(self, name: str) -> ApiKey:
         """Returns a key by its name.
@@ -178,91 +208,161 @@ class ApiKeys:
         Raises:
             ConfigurationError: There is no such key.
         """
-        for each in self.all():
-            if each.name == name:
-                return each
-        raise ConfigurationError(f"API key {name} not found.")
+        found = self._select(API_KEYS.c.name == name) if name.isprintable() else []
+        if not found:
+            raise NotFound(f"API key {name} not found.")
+        return found[0]
 
     def all(self) -> list[ApiKey]:
         """Returns all API keys, in order of creation."""
-        if not self._path.exists():
-            return []
-        try:
-            return [ApiKey(**each) for each in read_json(self._path)["keys"]]
-        except (KeyError, TypeError) as error:
-            raise ConfigurationError(f"{self._path} is not a valid API key file.") from error
+        return self._select()
+
+    def page(self, after: str, size: int) -> list[ApiKey]:
+        """Returns the API keys whose names follow `after`."""
+        query = select(API_KEYS).where(API_KEYS.c.name > after).order_by(API_KEYS.c.name)
+        with self.database.connect() as connection:
+            return [_key_of(row) for row in connection.execute(query.limit(size)).mappings()]
+
+    def is_spend_key_used(self, key: ApiKey) -> bool:
+        """Whether an API key that is not revoked has the same SPEND key."""
+        return bool(self._select(API_KEYS.c.spend_key == key.spend_key, API_KEYS.c.revoked_at == 0))
 
     def signer(self, key: ApiKey) -> Signer | None:
-        """Returns the SPEND key that signs an API key's holds, or None if the API key pays under a
-        mandate.
+        """Returns the SPEND key that signs an API key's holds, or None if the API key pays under
+        mandates.
         """
-        if not key.spend_key:
-            return None
-        return read_key_file(self._directory / _DIRECTORY / key.spend_key).signer()
+        return self.payer_of(key.name).signer
+
+    def payer_of(self, name: str) -> Payer:
+        """Returns who pays for the API key with this name."""
+        return _payer(*self._decrypted(name))
 
     def payer(self, secret: str) -> tuple[str, Payer] | None:
         """Returns the name and the payer of the API key with this secret, or None if the secret is
         invalid.
         """
-        return self.payer_by_hash(_hash(secret))
+        return self.payer_by_hash(hash_of(secret))
 
     def payer_by_hash(self, hashed: str) -> tuple[str, Payer] | None:
         """Returns an API key's name and payer, given the SHA-256 of its secret in hex."""
-        now = time.monotonic()
-        if now >= self._checked_at + limits.RELOAD_EVERY_S:
-            self._checked_at = now
-            try:
-                self._reload()
-            except ConfigurationError as error:
-                _LOG.error("Cannot reload the API keys, so the old ones still apply: %s", error)
-        return self._payers.get(hashed)
+        found = self.find(API_KEYS.c.hash == hashed)
+        return (found[0][0].name, found[0][1]) if found and found[0][0].is_valid else None
 
-    def _reload(self) -> None:
-        """Reloads the API keys from their file if it has changed."""
-        try:
-            found = self._path.stat()
-        except FileNotFoundError:
-            self._payers, self._stamp = {}, None
-            return
-        stamp = found.st_mtime_ns, found.st_ino
-        if stamp == self._stamp:
-            return
-        valid = [each for each in self.all() if not each.revoked_at]
-        payers = {}
-        for each in valid:
-            try:
-                payers[each.hash] = each.name, self._payer(each)
-            except (ConfigurationError, ValueError) as error:  # the others still count
-                _LOG.error("The API key %s cannot pay: %s", each.name, error)
-        self._payers = payers
-        if len(payers) == len(valid):  # else a file may still come
-            self._stamp = stamp
+    def find(self, *conditions: ColumnElement[bool]) -> list[tuple[ApiKey, Payer]]:
+        """Returns the matching keys that are not revoked, each with its payer."""
+        rows = self.database.decrypted(API_KEYS, API_KEYS.c.revoked_at == 0, *conditions)
+        return [(key := _key_of(row), _payer(key, seed)) for row, seed in rows]
 
-    def _payer(self, key: ApiKey) -> Payer:
-        return Payer(
-            AccountId(bytes.fromhex(key.account)),
-            PrincipalId(bytes.fromhex(key.principal)),
-            self.signer(key),
-            MandateId(bytes.fromhex(key.mandate)) if key.mandate else None,
-            key.discount,
-        )
+    def _select(self, *conditions: ColumnElement[bool]) -> list[ApiKey]:
+        query = select(API_KEYS).where(*conditions).order_by(API_KEYS.c.position)
+        with self.database.connect() as connection:
+            return [_key_of(row) for row in connection.execute(query).mappings()]
 
-    def _alter(self, name: str, alter: Callable[[ApiKey], ApiKey]) -> ApiKey:
-        """Updates one API key and returns the updated key."""
+    def _decrypted(self, name: str) -> tuple[ApiKey, bytes]:
+        ((row, seed),) = self.database.decrypted(API_KEYS, API_KEYS.c.name == self.get(name).name)
+        return _key_of(row), seed
+
+    def _alter(self, name: str, **values: object) -> ApiKey:
         self.get(name)
-        self._change(lambda keys: [alter(each) if each.name == name else each for each in keys])
+        with self.database.change() as change:
+            _update(change, name, **values)
         return self.get(name)
 
-    def _change(self, change: Callable[[list[ApiKey]], list[ApiKey]]) -> None:
-        with locked(self._path):
-            keys = change(self.all())
-            text = json.dumps({"keys": [asdict(each) for each in keys]}, indent=2)
-            write_text(self._path, text + "\n", mode=_PRIVATE)
+    def _insert(self, change: Change, keys: Iterable[tuple[ApiKey, Signer | None]]) -> None:
+        cipher, rows = self.database.cipher(change), []
+        for index, (key, signer) in enumerate(keys):
+            row = asdict(key) | {
+                "spend_key": signer.public_key.hex() if signer else "",
+                "tag": MACHINE.random_bytes(_TAG_BYTES).hex(),
+                "position": change.revision << 24 | index,
+                "revision": change.revision,
+            }
+            rows.append(row | {"sealed": cipher.encrypt(signer.key.seed if signer else b"", row)})
+        if rows:
+            change.connection.execute(API_KEYS.insert(), rows)
+            customers = [{each: row[each] for each in CUSTOMERS.c.keys()} for row in rows]  # noqa: SIM118
+            add = self.database.insert(CUSTOMERS).on_conflict_do_nothing()
+            change.connection.execute(add, customers)
+
+    def _import(self, path: Path) -> None:
+        """Moves the keys of an earlier release into the database. A key that cannot be moved stays
+        in the file, and is tried again next time.
+        """
+        if not path.exists():  # another process was faster
+            return
+        try:
+            entries = [(each, ApiKey(**each)) for each in read_json(path)["keys"]]
+        except (KeyError, TypeError) as error:
+            raise ConfigurationError(f"{path} is not a valid API key file.") from error
+        folder, moved, left = path.with_name(_OLD_DIRECTORY), [], []
+        with self.database.change() as change:
+            known = dict(change.connection.execute(select(API_KEYS.c.name, API_KEYS.c.hash)).all())
+            hashes = {*known.values()}
+            for entry, key in entries:
+                if key.hash in hashes:
+                    continue
+                try:
+                    if key.name in known:
+                        raise _taken(key.name)
+                    moved.append((key, _old_signer(folder, key)))
+                except (ConfigurationError, ValueError) as error:
+                    _LOG.error("The API key %s stays in %s, unused: %s", key.name, path, error)
+                    left.append(entry)
+            self._insert(change, moved)
+        needed = {each.get("spend_key") for each in left}
+        for file in {key.spend_key for _, key in entries if key.spend_key} - needed:
+            (folder / Path(file).name).unlink(missing_ok=True)
+        if left:
+            write_text(path, json.dumps({"keys": left}, indent=2) + "\n", mode=0o600)
+        else:
+            path.unlink()
+            with suppress(OSError):
+                folder.rmdir()
+
+
+def hash_of(secret: str) -> str:
+    return hashlib.sha256(secret.encode("utf-8", "surrogatepass")).hexdigest()
 
 
 def _new_secret() -> str:
     return PREFIX + MACHINE.random_bytes(_SECRET_BYTES).hex()
 
 
-def _hash(secret: str) -> str:
-    return hashlib.sha256(secret.encode("utf-8", "surrogatepass")).hexdigest()
+def _taken(name: str) -> NameTaken:
+    return NameTaken(
+        f"API key {name} already exists.",
+        advice=f"To replace its secret, run `tallystick gateway rotate {name}`.",
+    )
+
+
+def _update(change: Change, name: str, /, **values: object) -> None:
+    update = API_KEYS.update().where(API_KEYS.c.name == name)
+    change.connection.execute(update.values(revision=change.revision, **values))
+
+
+def _key_of(row: Any) -> ApiKey:  # noqa: ANN401 - a mapping of columns
+    values = {each.name: row[each.name] for each in fields(ApiKey)}
+    values["mandates"] = [*map(tuple, values["mandates"])]
+    lists = {name: tuple(value) for name, value in values.items() if type(value) is list}
+    return ApiKey(**values | lists)
+
+
+def _payer(key: ApiKey, seed: bytes) -> Payer:
+    principal = PrincipalId(bytes.fromhex(key.principal))
+    return Payer(
+        AccountId(bytes.fromhex(key.account)),
+        principal,
+        Signer(SigningKey(seed), principal, key.name) if seed else None,
+        MandateId(bytes.fromhex(key.mandate)) if key.mandate else None,
+        key.discount,
+        tuple(
+            (PrincipalId(bytes.fromhex(a)), MandateId(bytes.fromhex(b))) for a, b in key.mandates
+        ),
+        bytes.fromhex(key.tag),
+    )
+
+
+def _old_signer(folder: Path, key: ApiKey) -> Signer | None:
+    if not key.spend_key or (key.revoked_at and not (folder / key.spend_key).exists()):
+        return None
+    return read_key_file(folder / key.spend_key).signer(PrincipalId(bytes.fromhex(key.principal)))

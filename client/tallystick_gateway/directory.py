@@ -1,4 +1,4 @@
-"""Ensures that only one process at a time uses a gateway's directory, and therefore its account."""
+"""Ensures that only one gateway at a time uses a directory, and names the journals there."""
 
 import fcntl
 import os
@@ -7,15 +7,24 @@ from typing import Final
 
 from tallystick_gateway.errors import ConfigurationError
 
-JOURNAL: Final = "journal"
+_JOURNAL: Final = "journal"
 _LOCK: Final = "lock"
+
+
+def journal_path(directory: Path, worker: int) -> Path:
+    return directory / (f"{_JOURNAL}-{worker}" if worker else _JOURNAL)
+
+
+def other_journals(directory: Path) -> list[Path]:
+    """Returns the journals of all workers but the first."""
+    return [x for x in directory.glob(f"{_JOURNAL}-*") if x.name.partition("-")[2].isdigit()]
 
 
 def lock_directory(directory: Path, *, was_moved: bool = False) -> int:
     """Locks a gateway's directory until the returned file descriptor is closed.
 
-    The lock file contains its own inode number, which reveals a copy. Two gateways with one account
-    would release each other's holds. `was_moved` accepts a copy whose original is no longer used.
+    The lock file contains its own inode number, which reveals a copy. Two gateways with one journal
+    would end each other's holds. `was_moved` accepts a copy whose original is no longer used.
 
     Raises:
         ConfigurationError: Another process has the lock, or the directory is a copy.
@@ -38,7 +47,8 @@ def lock_directory(directory: Path, *, was_moved: bool = False) -> int:
         os.close(file)
         raise ConfigurationError(
             f"{directory} was copied from another gateway, and has the same account.",
-            advice="Create each gateway with `tallystick gateway init`. If the original will never "
-            "run again, start this one once with --release.",
+            advice="Create each gateway with `tallystick gateway init`, and each replica in an "
+            "empty directory. If the original will never run again, start this one once with "
+            "--release.",
         )
     return file

@@ -2,6 +2,9 @@
 
 TallystickError
 ├── ConfigurationError       invalid settings, API keys or journal: the gateway does not start
+│   ├── NotFound             there is no such API key or provider
+│   └── NameTaken            there is one already
+├── DatabaseUnavailable      the database does not answer
 ├── JournalFull              the journal cannot be written
 ├── FundsBusy                the customer's other calls hold the money
 ├── Throttled                a signer has used up its own quota on the ledger
@@ -21,8 +24,11 @@ from tallystick import ConfigurationError, TallystickError
 __all__ = [
     "ApiError",
     "ConfigurationError",
+    "DatabaseUnavailable",
     "FundsBusy",
     "JournalFull",
+    "NameTaken",
+    "NotFound",
     "PaymentRefused",
     "Throttled",
     "UpstreamError",
@@ -35,7 +41,22 @@ _NO_HEADERS: Final[Mapping[str, str]] = MappingProxyType({})
 _OPENAI_TYPES: Final = {402: "insufficient_quota", 429: "requests"}
 
 
-class JournalFull(TallystickError):  # noqa: N818 - named like the SDK's errors
+class NotFound(ConfigurationError):  # noqa: N818 - named like the SDK's errors
+    """The gateway has no API key or provider with this name."""
+
+
+class NameTaken(ConfigurationError):  # noqa: N818 - as above
+    """The gateway already has an API key or provider with this name."""
+
+
+class DatabaseUnavailable(TallystickError):  # noqa: N818 - as above
+    """The gateway's database does not answer, or cannot be opened."""
+
+    code = "DATABASE_UNAVAILABLE"
+    retryable = True
+
+
+class JournalFull(TallystickError):  # noqa: N818 - as above
     """The gateway's journal of open holds cannot be written, usually because the disk is full."""
 
     code = "JOURNAL_FULL"
@@ -101,7 +122,14 @@ class ApiError(TallystickError):
 
 
 class UpstreamError(ApiError):
-    """The model server refused or failed a call."""
+    """The model server refused or failed a call. `is_refusal` if its own status was 4xx."""
+
+    is_refusal = False
+
+    @property
+    def is_about_request(self) -> bool:
+        """Whether the request is at fault, so that another server would refuse it too."""
+        return self.status in {400, 413, 422}
 
 
 def invalid_request(param: str | None, message: str, code: str = "invalid_value") -> ApiError:

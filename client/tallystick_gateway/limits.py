@@ -39,10 +39,52 @@ PROBE_DEADLINE_S: Final = 2.0
 CLOSE_WAIT_S: Final = 10.0
 # The journal is compacted after it has grown by this much.
 JOURNAL_BYTES: Final = 16 << 20
-# The ledger accepts this many prices in one quote.
+# The ledger accepts this many prices in one quote, and in one rate card.
 QUOTE_LINES: Final = 16
+CARD_LINES: Final = 4_096
 # This many tokens must cost at least one minor unit, or small calls would be free.
 MAX_TOKENS_PER_MINOR_UNIT: Final = 1_000
+
+# A customer can have 64 quotes, and each is kept for three weeks. A gateway that would sign more
+# than this many for one customer publishes rate cards instead.
+MAX_QUOTES_PER_WEEK: Final = 8
+# How often a worker looks for those rate cards until it has them.
+CARD_CHECK_S: Final = 5.0
+# How long it is remembered that no rate card prices a model.
+UNPRICED_CACHE_S: Final = 1.0
+
+# --- Routing
+
+# Holds that are placed for one call, and likewise holds that the ledger may refuse.
+MAX_ATTEMPTS: Final = 3
+# An upstream comes last for this long after it has failed the calls of so many customers.
+UNHEALTHY_S: Final = 30.0
+UNHEALTHY_CUSTOMERS: Final = 2
+# Prices are compared for this much output if a request sets no cap.
+USUAL_OUTPUT_TOKENS: Final = 500
+# How long a conversation stays with its upstream. Prompt caches last 5 to 10 minutes.
+PROMPT_CACHE_S: Final = 600.0
+# The pause between writes of conversations to the database.
+CONVERSATION_BATCH_S: Final = 0.05
+# How often a hub checks that a provider's key is valid, and collects its commission. Each
+# collection uses one of the hub's idempotency keys, of which it has about 11 a second.
+PROVIDER_CHECK_S: Final = 2.0
+COMMISSION_EVERY_S: Final = 30.0
+
+# --- The database
+
+# A query that takes longer counts as an outage.
+DATABASE_TIMEOUT_S: Final = 4.0
+# How long a writer waits for SQLite's lock. Importing or encrypting many keys holds it for seconds.
+DATABASE_LOCK_S: Final = 60.0
+DATABASE_THREADS: Final = 4
+# Anybody can send unknown API keys, so only so many are looked up at once.
+MAX_KEY_LOOKUPS: Final = 1_000
+# Requests per API key and minute for its balance, calls and receipts, which read the ledger.
+MAX_READS_PER_MINUTE: Final = 120
+# Records that one page of calls searches, and how many are read at a time.
+MAX_SEARCHED_RECORDS: Final = 4_000
+HISTORY_PAGE_RECORDS: Final = 200
 
 # --- Counting
 

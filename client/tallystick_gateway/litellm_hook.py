@@ -38,21 +38,22 @@ from fastapi import HTTPException
 from litellm.integrations.custom_logger import CustomLogger
 
 from tallystick.environment import MACHINE
-from tallystick_gateway import refusals
+from tallystick_gateway import refusals, replicas
+from tallystick_gateway.api_keys import hash_of
 from tallystick_gateway.apis import CHAT, request_allowlist
 from tallystick_gateway.apis.chat import ChatReader
 from tallystick_gateway.billing.holds import Charge
-from tallystick_gateway.errors import ApiError, JournalFull, invalid_request
+from tallystick_gateway.errors import ApiError, DatabaseUnavailable, JournalFull, invalid_request
 from tallystick_gateway.json_codec import as_object
 from tallystick_gateway.paid_call import PaidCall
+from tallystick_gateway.routing.plan import Caller
 from tallystick_gateway.server import open_service
-from tallystick_gateway.service import Caller, Service
 from tallystick_gateway.settings import Settings
 
 if TYPE_CHECKING:
     from starlette.requests import Request
 
-    from tallystick_gateway.api_keys import ApiKeys
+    from tallystick_gateway.service import Service
 
 DIRECTORY_VARIABLE: Final = "TALLYSTICK_GATEWAY"
 _CHAT: Final = "acompletion"  # LiteLLM's name for /v1/chat/completions
@@ -138,7 +139,7 @@ class Budgets(CustomLogger):  # type: ignore[misc]  # LiteLLM is not there when 
         super().__init__()
         self._directory = directory
         self._stack = AsyncExitStack()
-        self._opened: tuple[Service, ApiKeys] | None = None
+        self._opened: Service | None = None
         self._calls: dict[str, _Call] = {}  # whose responses have not begun
         self._by_task: WeakKeyDictionary[asyncio.Task[Any], str] = WeakKeyDictionary()
         self._ending: set[asyncio.Task[Charge]] = set()
@@ -150,6 +151,7 @@ class Budgets(CustomLogger):  # type: ignore[misc]  # LiteLLM is not there when 
             ConfigurationError, TallystickError: As `Gateway`; LiteLLM then does not start.
         """
         directory = self._directory or os.environ.get(DIRECTORY_VARIABLE) or "gateway"
+        replicas.prepare(Path(directory))
         settings = Settings.load(directory).model_copy(update={"x402": False})
         async with AsyncExitStack() as stack:
             self._opened = await open_service(stack, settings)
@@ -164,19 +166,24 @@ class Budgets(CustomLogger):  # type: ignore[misc]  # LiteLLM is not there when 
         await self._stack.aclose()
 
     def user(self, api_key: str) -> dict[str, object]:
+        """Like `find_user`, but blocks while it asks the database."""
+        found = self._opened and self._opened.state.keys.payer(api_key)
+        if not found:
+            raise HTTPException(401, refusals.unauthorized().message)
+        return {"api_key": api_key, "key_alias": found[0]}
+
+    async def find_user(self, api_key: str) -> dict[str, object]:
         """Returns the LiteLLM user for a gateway API key. Used by LiteLLM proxies that have no
         database.
 
         Raises:
-            HTTPException: The key is not valid.
+            HTTPException: The key is not valid, or cannot be checked.
         """
-        found = None if self._opened is None else self._opened[1].payer(api_key)
-        if found is None:
-            refusal = refusals.unauthorized()
-            raise HTTPException(
-                refusal.status, refusal.message
-            )  # here LiteLLM accepts only a string
-        return {"api_key": api_key, "key_alias": found[0]}
+        try:
+            caller = await self._caller(hash_of(api_key))
+        except ApiError as error:
+            raise HTTPException(error.status, error.message) from error  # LiteLLM needs a string
+        return {"api_key": api_key, "key_alias": caller.name}
 
     async def async_pre_call_hook(
         self, user_api_key_dict: User, cache: object, data: dict[str, Any], call_type: str
@@ -226,7 +233,7 @@ class Budgets(CustomLogger):  # type: ignore[misc]  # LiteLLM is not there when 
         if self._opened is not None:
             headers = {
                 "hold": call.paid.hold.id.hex(),
-                "cost": self._opened[0].format_amount(charge.amount),
+                "cost": self._opened.format_amount(charge.amount),
             }
             if charge.receipt is not None:
                 headers["receipt"] = str(charge.receipt.sequence)
@@ -298,18 +305,17 @@ class Budgets(CustomLogger):  # type: ignore[misc]  # LiteLLM is not there when 
         """
         if self._opened is None:
             raise refusals.ledger_unreachable()
-        service, keys = self._opened
-        found = keys.payer_by_hash(hashed_key)
-        if found is None:
-            raise refusals.unauthorized()
+        service, caller = self._opened, await self._caller(hashed_key)
         if call_type != _CHAT:
             raise invalid_request(None, _ONLY_CHAT, "unsupported_endpoint")
         sent = {*data["proxy_server_request"]["body"], "model"} - {_METADATA}
         given = {name: data[name] for name in sent if name in data}
         if given.get("extra_body"):
             raise request_allowlist.unsupported("extra_body", "Send its fields at the top level.")
-        request = CHAT.parse(given, service.settings.routes)
-        paid = await service.open(request, Caller(found[0], found[1].principal, found[1]))
+        # LiteLLM calls its own deployments, so the providers that joined a hub must not be paid.
+        plan = service.plan(CHAT, dict(given), {}, caller, is_own_only=True)
+        paid = await service.open(plan)
+        request = paid.request
         for name in (*(given.keys() - _LITELLM_FIELDS), *_FORBIDDEN_FIELDS):
             data.pop(name, None)
         timeout_s = given.get("stream_timeout")
@@ -322,6 +328,15 @@ class Budgets(CustomLogger):  # type: ignore[misc]  # LiteLLM is not there when 
         body[request.route.cap_field or CHAT.cap_field] = body.pop(CHAT.cap_field)
         data |= body | {"model": request.model}
         return _Call(paid, CHAT.reader(request, paid.tracker))
+
+    async def _caller(self, hashed_key: str) -> Caller:
+        try:
+            caller = self._opened and await self._opened.authenticate(hashed_key, is_hash=True)
+        except DatabaseUnavailable as error:
+            raise refusals.database_unavailable() from error
+        if not caller:
+            raise refusals.unauthorized()
+        return caller
 
     def _take(self, data: dict[str, Any]) -> _Call:
         """Returns the paid call that a response belongs to. The code that takes the call must
@@ -387,4 +402,4 @@ async def user_of(request: "Request", api_key: str | None) -> dict[str, object]:
     prefix = str(request.scope.get("root_path", "")).rstrip("/")
     if str(request.scope.get("path")).removeprefix(prefix) not in _PATHS:
         raise HTTPException(403, _ONLY_CHAT)
-    return budgets.user(api_key or "")
+    return await budgets.find_user(api_key or "")

@@ -1,7 +1,8 @@
 """A gateway's Prometheus metrics, served on their own port. See docs/guides/gateway.md."""
 
 import logging
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
 from http import HTTPStatus
 from typing import Final
 
@@ -13,6 +14,7 @@ from tallystick_gateway.billing.hold_journal import Used
 from tallystick_gateway.errors import ConfigurationError
 
 _LOG: Final = logging.getLogger("tallystick.gateway")
+PREFIX: Final = "tallystick_gateway_"
 _DIRECTIONS: Final = {Group.INPUT_TOKENS: "input", Group.OUTPUT_TOKENS: "output"}
 # A model server's client errors are passed on. Nonstandard ones are counted as 400.
 _CLIENT_ERRORS: Final = (status.value for status in HTTPStatus if 400 <= status < 500)
@@ -35,6 +37,10 @@ class Metrics:
         self._unknown = self._counter(
             "unknown_usage_fields", "Calls whose usage had an unknown field", "model"
         )
+        self.attempts = self._counter("attempts", "Calls sent to providers", "provider", "outcome")
+        self.arrears = self._gauge("arrears", "Uncollected commission, in minor units", "provider")
+        self._suspended = self._gauge("suspended", "1 while arrears stop routing", "provider")
+        self._unhealthy = self._gauge("unhealthy", "1 while an upstream is unhealthy", "provider")
         self.hold = Histogram(
             "tallystick_gateway_hold_seconds", "From a request to its hold", registry=self.registry
         )
@@ -50,9 +56,18 @@ class Metrics:
             for direction in _DIRECTIONS.values():
                 self._tokens.labels(model, direction)
 
+    def add_provider(
+        self, name: str, is_suspended: Callable[[], float], is_unhealthy: Callable[[], float]
+    ) -> None:
+        for outcome in ("served", "refused", "failed"):
+            self.attempts.labels(name, outcome)
+        self.arrears.labels(name)
+        self._suspended.labels(name).set_function(is_suspended)
+        self._unhealthy.labels(name).set_function(is_unhealthy)
+
     def gauge(self, name: str, description: str, read: Callable[[], float]) -> None:
         """Exposes a value that is read at each scrape."""
-        Gauge(f"tallystick_gateway_{name}", description, registry=self.registry).set_function(read)
+        self._gauge(name, description).set_function(read)
 
     def responded(self, status: int) -> None:
         self._responses.labels(status if status in _STATUSES else status // 100 * 100).inc()
@@ -78,26 +93,30 @@ class Metrics:
                 self._logged_fields.add(key)
                 _LOG.warning("The usage of %s has the unknown field %r, which is ignored.", *key)
 
-    def serve(self, address: str) -> Callable[[], None]:
-        """Serves the metrics from a thread, and returns the function that stops it.
-
-        Raises:
-            ConfigurationError: The address is in use, or not this machine's.
-        """
-        host, _, port = address.rpartition(":")
-        try:
-            server, thread = start_http_server(int(port), host.strip("[]"), registry=self.registry)
-        except OSError as error:
-            raise ConfigurationError(
-                f"The gateway cannot serve its metrics at {address}: {error.strerror}."
-            ) from error
-
-        def stop() -> None:
-            server.shutdown()
-            server.server_close()
-            thread.join()
-
-        return stop
-
     def _counter(self, name: str, description: str, *labels: str) -> Counter:
-        return Counter(f"tallystick_gateway_{name}", description, labels, registry=self.registry)
+        return Counter(f"{PREFIX}{name}", description, labels, registry=self.registry)
+
+    def _gauge(self, name: str, description: str, *labels: str) -> Gauge:
+        return Gauge(f"{PREFIX}{name}", description, labels, registry=self.registry)
+
+
+@contextmanager
+def serving(address: str, registry: CollectorRegistry) -> Iterator[int]:
+    """Serves metrics from a thread during the `with` statement, and yields the port.
+
+    Raises:
+        ConfigurationError: The address is in use, or not this machine's.
+    """
+    host, _, port = address.rpartition(":")
+    try:
+        server, thread = start_http_server(int(port), host.strip("[]"), registry=registry)
+    except OSError as error:
+        raise ConfigurationError(
+            f"The gateway cannot serve its metrics at {address}: {error.strerror}."
+        ) from error
+    try:
+        yield server.server_port
+    finally:
+        server.shutdown()
+        server.server_close()
+        thread.join()

@@ -4,7 +4,7 @@
 |---|---|
 | the customer's other calls hold the money, or it has used up a quota | 429 |
 | the balance is too low, or a limit or a mandate is used up | 402 |
-| the ledger is unreachable, or the journal cannot be written | 503 |
+| the ledger or the database is unreachable, or the journal cannot be written | 503 |
 """
 
 from math import ceil
@@ -25,13 +25,49 @@ from tallystick import (
     Unpriced,
 )
 from tallystick_gateway.billing.holds import PAYMENT_FAILED
-from tallystick_gateway.errors import ApiError, FundsBusy, JournalFull, Throttled
+from tallystick_gateway.errors import (
+    ApiError,
+    DatabaseUnavailable,
+    FundsBusy,
+    JournalFull,
+    Throttled,
+)
 
+SPEND_KEY_REVOKED: Final = "The key that pays for this API key is revoked."
 _RETRY_SOON: Final = {"Retry-After": "1"}
 
 
 def unauthorized() -> ApiError:
     return ApiError(401, "invalid_api_key", "This API key is not valid.")
+
+
+def forbidden(code: str, message: str) -> ApiError:
+    return ApiError(403, code, message)
+
+
+def no_match(field: str, what: str) -> ApiError:
+    message = f"No provider of this model {what}: see /v1/models."
+    return ApiError(400, "no_matching_provider", message, param=field)
+
+
+def no_provider() -> ApiError:
+    message = "No provider sells this model at the moment."
+    return ApiError(503, "no_provider", message, headers={"Retry-After": "10"})
+
+
+def database_unavailable() -> ApiError:
+    message = "The gateway cannot use its database at the moment."
+    return ApiError(503, "database_unavailable", message, headers=_RETRY_SOON)
+
+
+def quote_limit() -> ApiError:
+    return rate_limited(
+        "This call needs a new price quote, but you have the 64 quotes that the ledger allows, or "
+        "too many open holds. A quote is kept for up to three weeks. Ask the seller to publish a "
+        "rate card.",
+        60,
+        "ledger_cap_reached",
+    )
 
 
 def rate_limited(message: str, retry_after_s: float = 1, code: str = "") -> ApiError:
@@ -73,14 +109,17 @@ def for_hold(error: TallystickError, *, is_x402: bool = False) -> ApiError:
     refusal = _about_customer(error)
     if refusal is not None:
         return refusal
-    if isinstance(error, Unpriced):
-        return no_price()
-    if isinstance(error, JournalFull):
-        return journal_full()
+    for kind, refuse in (
+        (Unpriced, no_price),
+        (JournalFull, journal_full),
+        (DatabaseUnavailable, database_unavailable),
+    ):
+        if isinstance(error, kind):
+            return refuse()
     if is_x402 and isinstance(error, PAYMENT_FAILED):
         return payment_required("payment_refused", error.message)
     if isinstance(error, UnknownKey):
-        return payment_required("not_permitted", "The key that pays for this API key is revoked.")
+        return payment_required("not_permitted", SPEND_KEY_REVOKED)
     return ledger_unreachable()
 
 
@@ -95,7 +134,7 @@ def _about_customer(error: TallystickError) -> ApiError | None:
     if isinstance(error, Throttled):
         return rate_limited(error.message, error.retry_after_s)
     if isinstance(error, CapExceeded):
-        message = "You have as many open holds or price quotes as the ledger allows."
+        message = "You have as many open holds as the ledger allows."
         return rate_limited(message, 60, "ledger_cap_reached")
     for kinds, code, message in (
         (LimitExceeded, "limit_reached", error.message),

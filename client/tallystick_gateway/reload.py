@@ -1,15 +1,20 @@
-"""Applies edits of `gateway.toml` to a running gateway: prices and all other per-model settings.
+"""Applies edits of `gateway.toml` and of the hub's providers to a running gateway.
 
-Only what changed in the file is applied. So a gateway that was started with other routes than its
-file has, as by `tallystick dev`, keeps those. An invalid file changes nothing, and is logged.
+Of the settings, only routes apply without a restart, and only what changed in the file. So a
+gateway that was started with other routes than its file has, as by `tallystick dev`, keeps those.
+An invalid file changes nothing, and is logged.
 """
 
 import asyncio
 import logging
+from contextlib import suppress
+from functools import partial
 from typing import Final
 
 from tallystick import TallystickError
-from tallystick_gateway import limits
+from tallystick_gateway import limits, replicas
+from tallystick_gateway.errors import DatabaseUnavailable
+from tallystick_gateway.providers import Member, Members
 from tallystick_gateway.service import Service
 from tallystick_gateway.settings import FILE_NAME, Route, Settings
 
@@ -20,21 +25,62 @@ _RETRY_EVERY: Final = 10  # checks; a missing name can be registered without a c
 class Reloader:
     """Watches a gateway's settings file for changes."""
 
-    def __init__(self, service: Service) -> None:
+    def __init__(self, service: Service, applied: Settings | None, *, syncs_replicas: bool) -> None:
+        """`applied` is what the file said when the service's settings were read, if that was
+        earlier. `syncs_replicas` is for the one worker that exchanges the settings with the
+        database.
+        """
         self._service = service
+        self._state = service.state
+        self._members: list[Member] = []
+        self._providers_revision = self._synced_revision = -1
+        self._syncs = syncs_replicas
         self._directory = service.settings.directory
         self._stamp = self._file_stamp()
         self._problem = ""
-        try:
-            self._applied: Settings | None = Settings.load(self._directory)
-        except TallystickError:  # the settings came from Python
-            self._applied = None
+        self._applied = applied
+
+    async def start(self) -> None:
+        """Configures the service for the first time."""
+        await self._load()
+        if self._applied is not None:
+            await self._reload()
+        else:
+            with suppress(TallystickError):  # the settings came from Python
+                self._applied = Settings.load(self._directory)
+        await self._sync()
+
+    async def _load(self) -> None:
+        """Configures the service with the providers in the database."""
+        revision = self._state.providers_revision
+        self._members = await self._state.run(Members(self._state.keys.database).all)
+        await self._service.configure(self._service.settings, self._members)
+        self._providers_revision = revision
+
+    async def _sync(self) -> None:
+        """Gives the settings to the replicas, or in a replica fetches them."""
+        database, revision = self._state.keys.database, self._state.revision
+        if self._syncs and replicas.is_replica(self._directory):
+            if revision != self._synced_revision:
+                await self._state.run(partial(replicas.fetch, database))
+        elif self._syncs and self._synced_revision < 0:
+            await self._state.run(partial(replicas.publish, database, self._service.settings))
+        self._synced_revision = revision
 
     async def run(self) -> None:
         checks = 0
         while True:
             await asyncio.sleep(limits.RELOAD_EVERY_S)
             checks += 1
+            try:
+                await self._sync()
+                if self._providers_revision != self._state.providers_revision:
+                    await self._load()
+            except DatabaseUnavailable:
+                pass  # the poll reports it
+            except TallystickError as error:
+                if checks % _RETRY_EVERY == 0:
+                    _LOG.error("Changes in the database are not applied: %s", error)
             stamp = self._file_stamp()
             if stamp != self._stamp or (self._problem and checks % _RETRY_EVERY == 0):
                 self._stamp = stamp
@@ -45,14 +91,16 @@ class Reloader:
             loaded = await asyncio.to_thread(Settings.load, self._directory)
             running, before = self._service.settings, self._applied or self._service.settings
             routes = _with_changes(running.routes, before.routes, loaded.routes)
-            await self._service.configure(running.model_copy(update={"routes": routes}))
+            changed = running.model_copy(update={"routes": routes})
+            await self._service.configure(changed, self._members)
         except TallystickError as error:
             if str(error) != self._problem:
                 _LOG.error("The changes to %s are not applied: %s", FILE_NAME, error)
             self._problem = str(error)
             return
-        self._applied, self._problem = loaded, ""
-        _LOG.info("Reloaded the routes and prices in %s.", FILE_NAME)
+        self._applied, self._problem, self._synced_revision = loaded, "", -1
+        if routes != running.routes:
+            _LOG.info("Reloaded the routes and prices in %s.", FILE_NAME)
         others = [name for name, value in loaded if value != getattr(before, name)]
         if others := [name for name in others if name != "routes"]:
             _LOG.warning("Restart the gateway to apply: %s.", ", ".join(others))

@@ -15,7 +15,8 @@ import logging
 import os
 import resource
 import signal
-from collections.abc import Callable, Coroutine, Iterator
+import socket
+from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from contextlib import AsyncExitStack, contextmanager, suppress
 from functools import partial
 from types import TracebackType
@@ -24,27 +25,35 @@ from typing import Any, Final, Self
 import uvicorn
 import uvloop
 
-from tallystick import AsyncClient, ConnectionFailed, read_key_file
+from tallystick import AsyncClient, ConnectionFailed, TallystickError, UnitId, read_key_file
 from tallystick.texts.settings_files import listen
-from tallystick_gateway import limits
+from tallystick_gateway import limits, metrics, replicas
 from tallystick_gateway.api_keys import ApiKeys
 from tallystick_gateway.billing.funds_wait_queue import WaitQueue
 from tallystick_gateway.billing.hold_journal import Journal
 from tallystick_gateway.billing.holds import Holds
-from tallystick_gateway.billing.pricing import Quotes
-from tallystick_gateway.directory import JOURNAL, lock_directory
-from tallystick_gateway.errors import ConfigurationError
+from tallystick_gateway.billing.payer import Payee
+from tallystick_gateway.billing.pricing import Quotes, RateCards
+from tallystick_gateway.directory import journal_path, lock_directory, other_journals
+from tallystick_gateway.errors import ConfigurationError, DatabaseUnavailable
+from tallystick_gateway.housekeeping import Housekeeping
 from tallystick_gateway.http.app import Application
 from tallystick_gateway.http.connection_limits import Connection, IdleConnections
 from tallystick_gateway.reload import Reloader
+from tallystick_gateway.routing.catalog import Catalog, Provider
 from tallystick_gateway.service import Service
 from tallystick_gateway.settings import Settings
+from tallystick_gateway.shared_state import SharedState
+from tallystick_gateway.store.database import Database
 from tallystick_gateway.upstream import Upstreams
+from tallystick_gateway.workers import LISTEN_ADVICE, Supervisor, Worker, receive_orders, report
 from tallystick_gateway.x402 import X402
 
 _LOG: Final = logging.getLogger("tallystick.gateway")
 # From this rules version on, a refusal by a limit says whether holds are the cause.
 _LIMITS_REPORT_HOLDS: Final = 3
+LOG_FORMAT: Final = "%(asctime)s %(levelname)s %(message)s"
+_ALONE: Final = Worker()
 
 
 class Gateway:
@@ -55,17 +64,21 @@ class Gateway:
         url: The base URL for clients, up to `/v1`; empty before the block.
     """
 
-    def __init__(self, settings: Settings, *, releases_strangers: bool = False) -> None:
+    def __init__(
+        self, settings: Settings, *, releases_strangers: bool = False, worker: Worker = _ALONE
+    ) -> None:
         """Creates a gateway that has not started.
 
         Args:
             settings: Its settings.
             releases_strangers: Start although the directory is a copy or has lost its journal, and
                 release the open holds on its account that the journal does not list.
+            worker: Its place among a supervisor's workers. Internal.
         """
         self.settings = settings
         self.url = ""
         self._releases_strangers = releases_strangers
+        self._worker = worker
         self._stack = AsyncExitStack()
 
     async def __aenter__(self) -> Self:
@@ -78,16 +91,18 @@ class Gateway:
         async with AsyncExitStack() as stack:
             upstreams = Upstreams()
             stack.push_async_callback(upstreams.close)
-            service, keys = await open_service(
-                stack, self.settings, upstreams, releases_strangers=self._releases_strangers
-            )
-            application = Application(service, upstreams, keys)
+            settings, worker, releases = self.settings, self._worker, self._releases_strangers
+            service = await open_service(stack, settings, upstreams, worker, releases=releases)
+            application = Application(service, upstreams)
             stack.push_async_callback(application.close)
             idle = IdleConnections(_idle_capacity(self.settings))
             _run_in_background(stack, idle.expire())
             server = _Server(self.settings, application, idle)
-            self.url = server.start()
+            self.url = server.start(worker.socket)
             stack.push_async_callback(server.stop)
+            if worker.socket is not None:
+                scraped = metrics.serving("127.0.0.1:0", service.metrics.registry)
+                report(metrics_port=stack.enter_context(scraped) if settings.metrics else 0)
             self._stack = stack.pop_all()
         return self
 
@@ -105,20 +120,26 @@ async def open_service(
     stack: AsyncExitStack,
     settings: Settings,
     upstreams: Upstreams | None = None,
+    worker: Worker = _ALONE,
     *,
-    releases_strangers: bool = False,
-) -> tuple[Service, ApiKeys]:
+    releases: bool = False,
+) -> Service:
     """Starts the gateway's components other than the HTTP server, and settles the holds that an
     earlier process left open.
 
     `stack` closes it, after the pending charges. `upstreams` is asked for token counts; None if
-    another program calls the model servers. For `releases_strangers`, see `Gateway`.
+    another program calls the model servers. `releases` is `Gateway`'s `releases_strangers`.
 
     Raises:
         ConfigurationError, TallystickError: See `Gateway`.
     """
-    stack.callback(os.close, lock_directory(settings.directory, was_moved=releases_strangers))
-    keys = ApiKeys(settings.directory)
+    directory = settings.directory
+    if worker.socket is None:
+        stack.callback(os.close, lock_directory(directory, was_moved=releases))
+    database = await asyncio.to_thread(Database, directory, settings.database)
+    keys = await asyncio.to_thread(ApiKeys, directory, database=database)
+    state = SharedState(keys, is_shared=database.is_remote or worker.count > 1)
+    stack.callback(state.close)
     client = await stack.enter_async_context(
         AsyncClient.from_profile(
             settings.profile,
@@ -126,37 +147,76 @@ async def open_service(
             read_deadline_s=limits.RESERVE_DEADLINE_S,
         )
     )
+    own, unit = await _own_provider(client, settings)
+    await state.run(partial(database.bind, own.payee.account.hex()))
+    await state.poll()
+    reports_holds = (await client.status()).rules_version >= _LIMITS_REPORT_HOLDS
+    queue = WaitQueue(limits_report_holds=reports_holds, is_shared=state.is_shared)
+    journal = Journal(journal_path(directory, worker.index))
+    holds = Holds(client, journal, queue)
+    x402 = X402(client.ledger_id, unit) if settings.x402 else None
+    service = Service(settings, state, Catalog(client, own, unit), holds, upstreams, x402)
+    syncs = database.is_remote and worker.index == 0
+    reloader = Reloader(service, worker.file_settings, syncs_replicas=syncs)
+    await reloader.start()
+    stack.push_async_callback(holds.close)
+    await _recover(service, worker, releases=releases)
+    gauge = service.metrics.gauge
+    gauge("waiting", "Calls that wait for money", lambda: queue.waiting)
+    gauge("ending", "Holds that the ledger has not ended yet", lambda: holds.ending)
+    gauge("ledger_away", "1 while the ledger is unreachable", lambda: holds.is_unreachable)
+    gauge("database_away", "1 while the database is unreachable", lambda: state.is_unreachable)
+    gauge("uncharged", "Calls that were not charged", lambda: holds.uncharged)
+    gauge("journal_full", "1 while the journal cannot be written", lambda: journal.is_full)
+    if settings.metrics is not None and worker.socket is None:
+        stack.enter_context(metrics.serving(settings.metrics, service.metrics.registry))
+    publishes = worker.index == 0 and not replicas.is_replica(directory)
+    housekeeping = Housekeeping(service, collects=worker.index == 0, publishes=publishes)
+    jobs = reloader.run, service.monitor.run, housekeeping.run
+    for job in (*jobs, state.poll_forever, state.write_conversations):
+        _run_in_background(stack, job())
+    return service
+
+
+async def _own_provider(client: AsyncClient, settings: Settings) -> tuple[Provider, UnitId]:
     row = await client.accounts.get(settings.account)
     if row is None or row.owner != client.principal:
         raise ConfigurationError(
             f"The key {settings.key} does not belong to the owner of {settings.account}.",
             advice="Run `tallystick gateway init`, which creates an account and a key for it.",
         )
-    quotes = None
+    cards = RateCards(client, client.principal, row.unit)
+    own = Provider(settings.name, Payee(row.account, client.signer), cards)
     if settings.price_key and (settings.quoted_names or settings.file(settings.price_key).exists()):
         signer = read_key_file(settings.file(settings.price_key)).signer(client.principal)
-        quotes = Quotes(client, signer, row.unit, settings.unit)
-    status = await client.status()
-    queue = WaitQueue(limits_report_holds=status.rules_version >= _LIMITS_REPORT_HOLDS)
-    journal = Journal(settings.directory / JOURNAL)
-    holds = Holds(client, row.account, journal, queue)
-    x402 = X402(client.ledger_id, row.account, row.unit) if settings.x402 else None
-    service = Service(settings, holds, quotes, upstreams, x402)
-    reloader = Reloader(service)
-    await service.configure(settings)
-    stack.push_async_callback(holds.close)
-    await holds.recover(release_orphans=releases_strangers)
-    gauge = service.metrics.gauge
-    gauge("waiting", "Calls that wait for money", lambda: queue.waiting)
-    gauge("ending", "Holds that the ledger has not ended yet", lambda: holds.ending)
-    gauge("ledger_away", "1 while the ledger is unreachable", lambda: holds.is_unreachable)
-    gauge("uncharged", "Calls that were not charged", lambda: holds.uncharged)
-    gauge("journal_full", "1 while the journal cannot be written", lambda: journal.is_full)
-    if settings.metrics is not None:
-        stack.callback(service.metrics.serve(settings.metrics))
-    _run_in_background(stack, reloader.run())
-    _run_in_background(stack, service.monitor.run())
-    return service, keys
+        own.quotes = Quotes(client, signer, row.unit, settings.unit)
+    return own, row.unit
+
+
+async def _recover(service: Service, worker: Worker, *, releases: bool) -> None:
+    """Ends the holds that earlier processes left open.
+
+    The first worker takes over all journals of the directory. With SQLite, no other machine can
+    have holds on the accounts, so it also releases those that are in no journal.
+    """
+    holds, journal = service.holds, service.holds.journal
+    payees = [each.payee for each in service.catalog.providers.values()]
+    others = other_journals(service.settings.directory) if worker.is_first else []
+    orphans = {}
+    if worker.is_first and not service.state.keys.database.is_remote:
+        known = {hold for each in (journal, *map(Journal, others)) for hold in each.open_holds}
+        orphans = await holds.find_orphans(payees, known)
+    if orphans and journal.is_new and not releases:
+        raise ConfigurationError(
+            f"The gateway's journal is missing, but its account has {len(orphans)} open holds. "
+            "They may be another gateway's, or this gateway's disk was wiped.",
+            advice="Give each gateway its own account. If this is the only one, start it with "
+            "--release, which makes the calls under these holds free.",
+        )
+    journal.compact()
+    for path in others:
+        journal.adopt(path)
+    holds.recover(payees, orphans)
 
 
 def run(
@@ -164,28 +224,45 @@ def run(
     *,
     releases_strangers: bool = False,
     ready: Callable[[str], None] | None = None,
+    workers: int = 1,
 ) -> None:
-    """Runs a gateway in the main thread until SIGTERM or SIGINT, first waiting for the ledger to
-    become reachable.
+    """Runs a gateway from the main thread until SIGTERM or SIGINT, first waiting for the ledger and
+    PostgreSQL to become reachable.
 
-    Calls `ready` with the base URL once clients can connect. For `releases_strangers`, see
-    `Gateway`.
+    Calls `ready` with the base URL once clients can connect. With several `workers`, each is a
+    process of its own. For `releases_strangers`, see `Gateway`.
 
     Raises:
         ConfigurationError, TallystickError: It cannot start; see `Gateway`.
     """
+    if workers > 1:
+        supervisor = Supervisor(settings, workers, releases_strangers=releases_strangers)
+        asyncio.run(_until_signal(partial(supervisor.run, ready)))
+    else:
+        _run_here(partial(Gateway, settings, releases_strangers=releases_strangers), ready)
 
-    async def serve() -> None:
-        stop = asyncio.Event()
-        for number in (signal.SIGTERM, signal.SIGINT):
-            asyncio.get_running_loop().add_signal_handler(number, stop.set)
+
+def run_worker() -> None:
+    """Runs this process as one of a supervisor's workers."""
+    settings, worker, releases = receive_orders()
+    logging.basicConfig(format=LOG_FORMAT, level=logging.INFO)
+    try:
+        _run_here(partial(Gateway, settings, releases_strangers=releases, worker=worker), None)
+    except TallystickError as error:
+        report(error=error.message, advice=error.advice)
+        raise SystemExit(1) from None
+
+
+def _run_here(create: Callable[[], Gateway], ready: Callable[[str], None] | None) -> None:
+    async def serve(stop: asyncio.Event) -> None:
         async with AsyncExitStack() as stack:
             while not stop.is_set():
-                gateway = Gateway(settings, releases_strangers=releases_strangers)
                 try:
-                    await stack.enter_async_context(gateway)
-                except ConnectionFailed as error:  # what was served before must be charged first
-                    _LOG.warning("The gateway waits for the ledger: %s", error)
+                    gateway = await stack.enter_async_context(create())
+                except (ConnectionFailed, DatabaseUnavailable) as error:
+                    # What was served before must be charged first.
+                    what = "ledger" if isinstance(error, ConnectionFailed) else "database"
+                    _LOG.warning("The gateway waits for the %s: %s", what, error)
                     with suppress(TimeoutError):
                         await asyncio.wait_for(stop.wait(), limits.PROBE_EVERY_S)
                     continue
@@ -194,7 +271,14 @@ def run(
                 await stop.wait()
 
     with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
-        runner.run(serve())
+        runner.run(_until_signal(serve))
+
+
+async def _until_signal(serve: Callable[[asyncio.Event], Awaitable[None]]) -> None:
+    stop = asyncio.Event()
+    for number in (signal.SIGTERM, signal.SIGINT):
+        asyncio.get_running_loop().add_signal_handler(number, stop.set)
+    await serve(stop)
 
 
 def allow_files(count: int) -> int:
@@ -251,14 +335,16 @@ class _Server(uvicorn.Server):
     def capture_signals(self) -> Iterator[None]:
         yield
 
-    def start(self) -> str:
-        """Opens the port, and returns the base URL.
+    def start(self, inherited: int | None) -> str:
+        """Opens the port unless its socket is `inherited`, and returns the base URL.
 
         Raises:
             ConfigurationError: The address is in use, or not this machine's.
         """
-        advice = "Choose another address: listen in gateway.toml."
-        listening, url = listen(self._address, "The gateway", advice)
+        if inherited is None:
+            listening, url = listen(self._address, "The gateway", LISTEN_ADVICE)
+        else:
+            listening, url = socket.socket(fileno=inherited), ""
         self._serving = asyncio.get_running_loop().create_task(self.serve([listening]))
         return f"{url}/v1"
 

@@ -1,56 +1,52 @@
-"""Prices a request, and places a hold for its maximum possible cost."""
+"""Chooses an upstream for a request, and places a hold for its maximum possible cost there."""
 
 import asyncio
 import logging
-from collections.abc import Iterable
-from dataclasses import dataclass
+import time
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from functools import partial
 from typing import Final
 from weakref import WeakKeyDictionary, WeakValueDictionary
 
 from tallystick import (
+    CapExceeded,
     CardRefused,
     FundsRefused,
+    InvalidArgument,
     LimitExceeded,
     Meter,
-    PrincipalId,
+    RecordRefused,
     TallystickError,
-    TimestampNs,
-    X402Payment,
+    UnknownKey,
+    Unpriced,
+    Usage,
 )
 from tallystick_gateway import limits, refusals
-from tallystick_gateway.apis.base import Request
+from tallystick_gateway.api_keys import hash_of
+from tallystick_gateway.apis.base import Api, Request
 from tallystick_gateway.billing.funds_wait_queue import MANDATE_EXCEEDED
-from tallystick_gateway.billing.holds import Hold, Holds
-from tallystick_gateway.billing.payer import Allowance, Payer, read_allowance
-from tallystick_gateway.billing.pricing import Pricing, Quotes, by_card
-from tallystick_gateway.errors import ApiError, ConfigurationError, FundsBusy
+from tallystick_gateway.billing.holds import PAYMENT_IN_USE, Hold, Holds
+from tallystick_gateway.billing.payer import Allowance, Payee, Payer, read_allowance
+from tallystick_gateway.billing.pricing import Pricing
+from tallystick_gateway.errors import ApiError, ConfigurationError, FundsBusy, PaymentRefused
 from tallystick_gateway.estimates import Estimator, new_tracker, size_prompt
 from tallystick_gateway.fairness import LoopMonitor
+from tallystick_gateway.json_codec import Json
 from tallystick_gateway.metrics import Metrics
 from tallystick_gateway.paid_call import PaidCall
+from tallystick_gateway.providers import Member
+from tallystick_gateway.routing.catalog import Catalog, Upstream
+from tallystick_gateway.routing.plan import Caller, Plan
 from tallystick_gateway.settings import Settings
+from tallystick_gateway.shared_state import SharedState
 from tallystick_gateway.tokenizer import Tokenizer
 from tallystick_gateway.upstream import Upstreams
 from tallystick_gateway.x402 import ANONYMOUS, X402
 
 _LOG: Final = logging.getLogger("tallystick.gateway")
-
-
-@dataclass(frozen=True, slots=True)
-class Caller:
-    """The sender of a request to the gateway.
-
-    Attributes:
-        name: The API key's name. All x402 callers share the empty name, and so one set of limits.
-        principal: Whose prices apply; `ANONYMOUS` for those of the published rate card.
-        payer: Who pays for the API key; None for x402.
-        payment: The x402 payment, if the request has one.
-    """
-
-    name: str
-    principal: PrincipalId
-    payer: Payer | None = None
-    payment: X402Payment | None = None
+# A provider's prices are missing or unusable. Its own choices can cause either.
+_NO_PRICES: Final = (Unpriced, InvalidArgument)
 
 
 class PaymentRequired(ApiError):  # noqa: N818 - the name of the status
@@ -72,14 +68,15 @@ class Service:
     def __init__(
         self,
         settings: Settings,
+        state: SharedState,
+        catalog: Catalog,
         holds: Holds,
-        quotes: Quotes | None,
         upstreams: Upstreams | None,
         x402: X402 | None,
     ) -> None:
-        """Creates the service. Call `configure` before the first request. `quotes` is None if the
-        gateway has no PRICE key.
-        """
+        """Creates the service. Call `configure` before the first request."""
+        self.state = state
+        self.catalog = catalog
         self.settings = settings
         self.holds = holds
         self.upstreams = upstreams
@@ -87,81 +84,178 @@ class Service:
         self.metrics = Metrics()
         self.monitor = LoopMonitor()
         self._client = holds.client
-        self._quotes = quotes
         self._tokenizers: dict[str, Tokenizer] = {}
         self._encoding: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
         self._allowances: WeakKeyDictionary[Exception, Allowance | None] = WeakKeyDictionary()
 
-    async def configure(self, settings: Settings) -> None:
-        """Switches to the models and prices in the given settings. If that fails, the old ones stay
-        in effect.
+    async def configure(self, settings: Settings, members: Sequence[Member]) -> None:
+        """Switches to the models and prices of the settings and the providers. If that fails, the
+        old ones stay in effect.
 
         Raises:
             ConfigurationError, InvalidArgument: A secret, tokenizer, name or price is invalid.
             TallystickError: The ledger does not answer.
         """
-        for route in settings.routes.values():
+        try:
+            self.read_amount(settings.max_arrears)
+        except InvalidArgument as error:
+            raise ConfigurationError(f"Invalid max_arrears: {error.message}") from error
+        for route in (x for each in settings.routes.values() for x in (each, *each.upstreams)):
             _ = route.secret
             if route.tokenizer and route.tokenizer not in self._tokenizers:
                 loaded = await asyncio.to_thread(
                     Tokenizer.load, route.tokenizer, settings.directory
                 )
                 self._tokenizers[route.tokenizer] = loaded
-        if self._quotes is not None:
-            await self._quotes.load(settings.routes, settings.quoted_names)
-        elif settings.quoted_names:
-            raise ConfigurationError(
-                "A route sets prices, but the gateway was started without a price_key.",
-                advice="Set price_key and restart the gateway.",
+        await self.catalog.load(settings, members)
+        self.metrics.add_models(self.catalog.models)
+        for name in {each.name for each in self.catalog.providers.values()}:
+            is_suspended, is_unhealthy = self.catalog.is_suspended, self.catalog.is_unhealthy
+            self.metrics.add_provider(
+                name, partial(is_suspended, name), partial(is_unhealthy, name)
             )
-        self.metrics.add_models(settings.routes)
         self.settings = settings
+
+    def read_amount(self, number: str) -> int:
+        """Returns a number of the gateway's unit in minor units."""
+        return self._client.read_amount(f"{number} {self.settings.unit}")
+
+    def decimal(self, amount: int) -> str:
+        """Returns an amount without its unit, such as `0.000123`."""
+        return self.format_amount(amount).partition(" ")[0]
 
     def format_amount(self, amount: int) -> str:
         """Returns an amount with its unit, such as `0.000123 USD`."""
         return self._client.write_amount(amount, self.settings.unit)
 
-    async def open(self, request: Request, caller: Caller) -> PaidCall:
-        """Places a hold for a request. May lower the output token limit if the client did not set
-        one.
+    async def authenticate(self, secret: str, *, is_hash: bool = False) -> Caller | None:
+        """Returns the caller with this API key, or None if there is no such key.
 
         Raises:
-            ApiError: The caller cannot pay, or the hold cannot be created now.
+            ApiError: The key has expired.
+            DatabaseUnavailable: It cannot be checked.
         """
+        found = await self.state.find_key(secret if is_hash else hash_of(secret))
+        if found is None:
+            return None
+        key, payer = found
+        if not key.is_valid:
+            raise ApiError(401, "invalid_api_key", "This API key has expired.")
+        return Caller(key.name, payer.principal, payer, key)
+
+    def plan(
+        self,
+        api: Api,
+        given: Json,
+        headers: Mapping[str, str],
+        caller: Caller,
+        *,
+        is_own_only: bool = False,
+    ) -> Plan:
+        """Validates a request, and finds the upstreams that may serve it. See `Plan`."""
+        return Plan(
+            self.catalog, api, given, headers, caller, self.read_amount, is_own_only=is_own_only
+        )
+
+    async def open(self, plan: Plan) -> PaidCall:
+        """Places a hold for the best upstream that is left and that the caller can pay. May lower
+        the output token limit if the client did not set one.
+
+        Raises:
+            ApiError: The caller cannot pay, or no hold can be created now.
+        """
+        try:
+            with self.metrics.hold.time():
+                if not plan.attempts:
+                    await self._admit(plan)
+                return await self._open_best(plan)
+        except TallystickError as error:
+            refusal = error if isinstance(error, ApiError) else self._refusal(error, plan.caller)
+            if refusal.status == 402:
+                refusal = PaymentRequired(refusal, await self._offers(plan))
+            raise refusal from None
+
+    async def list_prices(self, upstream: Upstream, caller: Caller) -> dict[Meter, int] | None:
+        """Returns the caller's prices per million tokens at an upstream, if it has any."""
+        if upstream.prices is not None and upstream.provider.quotes is not None:
+            discount = caller.payer.discount if caller.payer else 0
+            return upstream.provider.quotes.list_prices(upstream.prices, discount)
+        if caller.has_price_at(upstream) and not self.holds.is_unreachable:
+            with suppress(TallystickError):  # no card has the model, or the ledger does not answer
+                return (await self._pricing(upstream, caller)).per_million()
+        return None
+
+    async def _admit(self, plan: Plan) -> None:
+        """Applies the API key's rate limit, and orders the upstreams."""
+        key, payment = plan.caller.key, plan.caller.payment
+        if (
+            key is not None
+            and key.rate_limit
+            and (wait_s := await self.state.rate_limit_wait_s(key))
+        ):
+            message = f"This API key may make {key.rate_limit:,} calls per minute."
+            raise refusals.rate_limited(message, wait_s)
+        if len(plan.candidates) > 1 or plan.preferences.max_prices:
+            await self.rank(plan)
+        if payment is not None:
+            reserve = payment.reserve
+            paid = [x for x in plan.candidates if x.provider.payee.account == reserve.payee_account]
+            if not paid:
+                raise PaymentRefused("The payment is to another account.")
+            plan.candidates = paid
+            for upstream in paid if len(paid) > 1 else ():  # the provider has several servers
+                if (await self._pricing(upstream, plan.caller)).terms == reserve.terms:
+                    plan.candidates = [upstream]
+                    break
+
+    async def rank(self, plan: Plan) -> None:
+        """Orders a plan's upstreams, and drops those without a price or above the ceiling."""
+        request, ceilings = plan.request, plan.preferences.max_prices
+        prompt, output = request.prompt_estimate(), request.asked_cap or limits.USUAL_OUTPUT_TOKENS
+        output *= request.choices if request.api.generates else 0
+        usage, now_ns = Usage({Meter.INPUT: prompt, Meter.OUTPUT: output}), time.time_ns()
+        costs, is_too_high = {}, False
+        for upstream in plan.candidates:
+            with suppress(*_NO_PRICES):
+                pricing = await self._pricing(upstream, plan.caller)
+                prices = pricing.per_million(request.prompt_bound()) if ceilings else {}
+                if any(x > max(1, ceilings.get(meter.group, x)) for meter, x in prices.items()):
+                    is_too_high = True
+                else:
+                    costs[upstream] = pricing.bill(usage, now_ns)[0]
+        if is_too_high and not costs:
+            raise refusals.no_match("provider.max_price", "is within the price ceiling")
+        if costs:  # otherwise the hold reports what is missing
+            warm = await self.state.upstream_of(plan.conversation) if plan.is_continued else None
+            plan.rank(costs, warm)
+        elif ceilings:
+            raise refusals.no_price()
+
+    async def _open_best(self, plan: Plan) -> PaidCall:
+        """Tries the candidates until one has a hold. If none has, raises the first one's error."""
+        errors: list[TallystickError] = []
+        while plan.candidates and len(errors) < limits.MAX_ATTEMPTS:
+            try:
+                return await self._open_next(plan)
+            except TallystickError as error:
+                errors.append(error)
+                if plan.caller.payer is None or not _may_differ_by_provider(error):
+                    break
+        raise errors[0]
+
+    async def _open_next(self, plan: Plan) -> PaidCall:
+        request = plan.take()
         tokenizer = self._tokenizers.get(request.route.tokenizer or "")
-        bound, estimate = await self._size_prompt(request, tokenizer, caller)
+        bound, estimate = await self._size_prompt(request, tokenizer, plan.caller)
         room = (request.route.context_length or 0) - estimate
         if request.is_cap_added and room > 0:
             request.cap = min(request.cap, room)
-        most_output = request.output_bound
-        try:
-            with self.metrics.hold.time():
-                hold = await self._hold(request, caller, bound)
-        except TallystickError as error:
-            refusal = error if isinstance(error, ApiError) else self._refusal(error, caller)
-            if refusal.status == 402:
-                offers = await self._offers(request.model, caller, bound, most_output)
-                refusal = PaymentRequired(refusal, offers)
-            raise refusal from None
+        plan.first = plan.first or (plan.upstream, bound, request.output_bound)
+        hold = await self._hold(plan, bound)
+        request.id, plan.attempts = hold.id.hex(), plan.attempts + 1
         estimator = Estimator(request, tokenizer, self.upstreams)
         tracker = new_tracker(request, estimate)
         return PaidCall(request, hold, tracker, estimator, self.metrics, bound)
-
-    async def list_prices(
-        self, models: Iterable[str], caller: Caller
-    ) -> dict[str, dict[Meter, int]]:
-        """Returns the caller's prices per million tokens, for each model that has prices."""
-        found = {}
-        for model in models:
-            if self._quotes is not None and model in self._quotes:
-                discount = caller.payer.discount if caller.payer else 0
-                found[model] = self._quotes.list_prices(model, discount)
-            elif not self.holds.is_unreachable:
-                try:
-                    found[model] = (await self._pricing(model, caller)).per_million()
-                except TallystickError:  # no card has the model, or the ledger does not answer
-                    continue
-        return found
 
     async def _size_prompt(
         self, request: Request, tokenizer: Tokenizer | None, caller: Caller
@@ -172,25 +266,42 @@ class Service:
         async with self._encoding.setdefault(caller.name, asyncio.Lock()):  # one thread per caller
             return await size_prompt(request, tokenizer)
 
-    async def _hold(self, request: Request, caller: Caller, prompt_tokens: int) -> Hold:
+    async def _hold(self, plan: Plan, prompt_tokens: int) -> Hold:
+        request, caller, upstream = plan.request, plan.caller, plan.upstream
+        payee, payment = upstream.provider.payee, caller.payment
+        if not upstream.provider.is_selling:  # since the request was parsed
+            raise refusals.no_provider()
         if caller.payer is not None:
             try:
-                pricing = await self._pricing(request.model, caller)
-                return await self._reserve(request, caller.payer, pricing, prompt_tokens)
+                pricing = await self._pricing(upstream, caller)
+                return await self._reserve(request, caller.payer, payee, pricing, prompt_tokens)
             except CardRefused as error:  # the cached card has ended
-                pricing = await self._card_in_force(request, error.receipt.timestamp_ns)
-                return await self._reserve(request, caller.payer, pricing, prompt_tokens)
-        if caller.payment is None or self.x402 is None:
+                if upstream.prices is not None and upstream.provider.quotes is not None:
+                    pricing = upstream.provider.quotes.pricing(upstream.prices, caller.principal)
+                elif plan.preferences.max_prices:  # the next card may be above the ceiling
+                    raise refusals.no_price() from error
+                else:
+                    at_ns = error.receipt.timestamp_ns
+                    pricing = await upstream.provider.cards.pricing_at(upstream.sold_as, at_ns)
+                return await self._reserve(request, caller.payer, payee, pricing, prompt_tokens)
+        if payment is None or self.x402 is None:
             raise refusals.payment_required(
                 "payment_required", "Missing payment. Send an API key, or pay by x402."
             )
-        pricing = await self._pricing(request.model, caller)
-        amount = pricing.maximum(prompt_tokens, request.output_bound)
-        self.x402.check(caller.payment, pricing, amount)
-        return await self.holds.accept(caller.payment, pricing)
+        pricing = await self._pricing(upstream, caller)
+        self.x402.check(payment, pricing, pricing.maximum(prompt_tokens, request.output_bound))
+        claim = f"payment {payment.hold.hex()}"
+        if not await self.state.claim(claim, 2 * limits.HOLD_LIFE_S):
+            raise PaymentRefused(PAYMENT_IN_USE)
+        try:
+            return await self.holds.accept(payment, payee, pricing)
+        except TallystickError:
+            if payment.hold not in self.holds.journal.open_holds:  # else it is being released
+                await self.state.unclaim(claim)
+            raise
 
     async def _reserve(
-        self, request: Request, payer: Payer, pricing: Pricing, prompt_tokens: int
+        self, request: Request, payer: Payer, payee: Payee, pricing: Pricing, prompt_tokens: int
     ) -> Hold:
         """Creates a hold. If the gateway chose the output token limit, lowers the limit as needed
         to fit the payer's funds.
@@ -198,12 +309,15 @@ class Service:
         for attempts_left in reversed(range(limits.MAX_CAP_FITS)):
             amount = pricing.maximum(prompt_tokens, request.output_bound)
             try:
-                return await self.holds.reserve(payer, pricing, amount)
+                return await self.holds.reserve(payer, payee, pricing, amount)
             except TallystickError as error:
+                if isinstance(error, CapExceeded) and pricing.quote and not pricing.is_redeemed:
+                    raise refusals.quote_limit() from error
                 is_shortage = isinstance(error, FundsRefused | LimitExceeded | FundsBusy)
                 if not (is_shortage or error.code == MANDATE_EXCEEDED):
                     raise
-                allowance, is_busy = await self._allowance(payer, error), refusals.is_busy(error)
+                allowance = await self._allowance(payer, payee, error)
+                is_busy = refusals.is_busy(error)
                 fit = 0
                 if allowance is not None:
                     fit = _largest_cap(request, pricing, prompt_tokens, allowance.amount)
@@ -217,7 +331,9 @@ class Service:
                 request.cap = fit if fit < request.cap else (fit + 1) // 2
         raise FundsBusy
 
-    async def _allowance(self, payer: Payer, error: TallystickError) -> Allowance | None:
+    async def _allowance(
+        self, payer: Payer, payee: Payee, error: TallystickError
+    ) -> Allowance | None:
         """Returns how much the payer can still reserve. Reads the ledger only once per rejection,
         because rejections are cached and reused.
         """
@@ -225,9 +341,7 @@ class Service:
             return None  # a mandate does not reveal the balance
         if error not in self._allowances:
             held = self.holds.held_for(payer.account)
-            self._allowances[error] = await read_allowance(
-                self._client, payer, self.holds.account, held
-            )
+            self._allowances[error] = await read_allowance(self._client, payer, payee, held)
         return self._allowances[error]
 
     def _shortage(
@@ -262,43 +376,46 @@ class Service:
                 _LOG.error("Cannot create a hold: %s", error)
         return refusal
 
-    async def _offers(
-        self, model: str, caller: Caller, prompt_tokens: int, output_tokens: int
-    ) -> list[dict[str, object]]:
+    async def _offers(self, plan: Plan) -> list[dict[str, object]]:
+        """Returns the x402 offer of the best upstream."""
         if self.x402 is None:
             return []
+        caller = plan.caller
         if caller.payer is not None:  # an API key does not identify its bearer's x402 account
             caller = Caller("", ANONYMOUS)
         try:
-            pricing = await self._pricing(model, caller)
-            return [self.x402.offer(pricing, pricing.maximum(prompt_tokens, output_tokens))]
+            if plan.first is None:
+                request = plan.take()
+                plan.first = plan.upstream, request.prompt_bound(), request.output_bound
+            upstream, prompt_tokens, output_tokens = plan.first
+            pricing = await self._pricing(upstream, caller)
+            amount = pricing.maximum(prompt_tokens, output_tokens)
         except TallystickError:  # no card has the model, or the ledger does not answer
             return []
+        return [self.x402.offer(upstream.provider.payee.account, pricing, amount)]
 
-    async def _pricing(self, model: str, caller: Caller) -> Pricing:
-        """Returns a model's prices from the gateway's settings, or from the rate card if the
-        settings have none or the caller is anonymous.
+    async def _pricing(self, upstream: Upstream, caller: Caller) -> Pricing:
+        """Returns an upstream's prices from its route, or from the provider's rate card if the
+        route has none or the caller is anonymous.
         """
-        if self._quotes is not None and model in self._quotes and caller.principal != ANONYMOUS:
-            if caller.payer is None:
-                return self._quotes.pricing(model, caller.principal, is_single=True)
-            return self._quotes.pricing(model, caller.principal, caller.payer.discount)
-        route = self.settings.routes.get(model)
-        if route is None:  # removed while the request waited
-            raise refusals.no_price()
-        sold_as = route.sold_as or model
-        return by_card(await self._client.cards.current(self._client.signer, sold_as), sold_as)
+        prices, quotes = upstream.prices, upstream.provider.quotes
+        if prices is None or quotes is None or caller.principal == ANONYMOUS:
+            return await upstream.provider.cards.pricing(upstream.sold_as)
+        if caller.payer is None:
+            return quotes.pricing(prices, caller.principal, is_single=True)
+        discount = caller.payer.discount
+        by_card = None if discount else quotes.card_pricing(prices)
+        return by_card or quotes.pricing(prices, caller.principal, discount)
 
-    async def _card_in_force(self, request: Request, at_ns: TimestampNs) -> Pricing:
-        """Returns the prices of the rate card that is in effect at the current log time."""
-        sold_as = request.route.sold_as or request.model
-        listing = await self._client.cards.compare(
-            models=[sold_as], providers=[self._client.signer.principal], at_ns=at_ns
-        )
-        cards = [each.card for each in listing.offers if each.card.row.is_effective(at_ns)]
-        if not cards:
-            raise refusals.no_price()
-        return by_card(max(cards, key=lambda each: each.row.effective_from_ns), sold_as)
+
+def _may_differ_by_provider(error: TallystickError) -> bool:
+    """Whether another provider could get a hold after this error. Grants, limits, mandates and
+    prices all can name a provider.
+    """
+    if isinstance(error, ApiError):
+        waited = error.__cause__.__cause__ if isinstance(error.__cause__, FundsBusy) else None
+        return not isinstance(waited, FundsRefused)
+    return isinstance(error, (RecordRefused, UnknownKey, *_NO_PRICES))
 
 
 def _largest_cap(request: Request, pricing: Pricing, prompt_tokens: int, amount: int) -> int:

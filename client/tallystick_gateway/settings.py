@@ -9,24 +9,33 @@
     upstream = "http://127.0.0.1:8000/v1"
     max_output = 4096                       # the most output tokens of a response
 
+    [[routes.m-small.upstreams]]            # another server; it inherits the route's settings
+    upstream = "http://10.0.0.2:8000/v1"
+
 The whole file is validated before the gateway starts, and an unknown setting is an error. Paths are
 relative to the directory.
 """
 
+import json
 import os
+import re
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Annotated, Final, Literal, Self
 from urllib.parse import urlsplit
 
 from pydantic import (
+    AfterValidator,
     BeforeValidator,
     Field,
+    PrivateAttr,
     ValidationInfo,
     field_validator,
     model_validator,
 )
 
-from tallystick import Meter, NameKind
+from tallystick import InvalidArgument, Meter, NameKind
+from tallystick.texts.amounts import parse_amount
 from tallystick.texts.settings_files import Address, Section, checked
 from tallystick.texts.text_files import read_toml
 from tallystick_gateway.errors import ConfigurationError
@@ -43,14 +52,53 @@ def _price(value: object) -> object:
     return FREE if value == _LEGACY_FREE else str(value) if isinstance(value, int) else value
 
 
+def _name(text: str) -> str:
+    if not re.fullmatch("[A-Za-z0-9][A-Za-z0-9._-]{0,63}", text):
+        raise ValueError("must be at most 64 letters, digits, dots, dashes and underscores")
+    return text
+
+
+def _order(value: object) -> object:
+    is_list = isinstance(value, list | tuple) and value and all(type(x) is str for x in value)
+    if not is_list and value not in ("price", "latency", "priority"):
+        raise ValueError('must be "price", "latency", "priority" or a list of providers')
+    return value
+
+
+def commission_rate(percent: str) -> int:
+    """Returns a percentage in millionths.
+
+    Raises:
+        InvalidArgument: It is not a number below 100 with at most four decimals.
+    """
+    rate = parse_amount(percent.replace("%", ""), {"%": 4}, unit="%").steps
+    if rate >= 1_000_000:
+        raise InvalidArgument(f"Invalid commission: {percent}. Expected a percentage below 100.")
+    return rate
+
+
+def _percent(text: str) -> str:
+    try:
+        commission_rate(text)
+    except InvalidArgument:
+        raise ValueError('must be a percentage below 100, such as "2.5"') from None
+    return text
+
+
 _Price = Annotated[str, BeforeValidator(_price)]
+# The name of a provider or a region. It is safe in a header.
+Name = Annotated[str, AfterValidator(_name)]
+# Settings that belong to one server or to the whole model, and those that belong to one provider.
+_NOT_INHERITED: Final = frozenset({"upstream", "secret_variable", "region", "order", "upstreams"})
+_OF_PROVIDER: Final = frozenset({"provider", "prices", "sold_as"})
 
 
 class Route(Section):
-    """A model that the gateway sells, and the server that runs it.
+    """A model that the gateway sells, and the servers that run it.
 
     Attributes:
-        upstream: The base URL of the model server's API, up to `/v1`.
+        upstream: The base URL of the model server's API, up to `/v1`. It may be empty if the route
+            has `upstreams`, or sets `order` for the providers that have joined.
         max_output: The most output tokens of one response. It is sent upstream as the cap, and
             sizes holds. 0 for an embedding or reranking model.
         model: The model's name on the server; None for the route's name.
@@ -74,9 +122,17 @@ class Route(Section):
         fields: Further request fields to forward. They must not raise the cost.
         refused_fields: Request fields to refuse, such as one that crashes the server.
         answer_timeout_s: How long to wait for the next event, or for a non-streaming response.
+        first_token_timeout_s: How long to wait for a stream's first token if another upstream can
+            take over.
+        provider: Who is paid for this server's calls; None for the gateway's own provider.
+        region: Where the server is; None for its provider's region.
+        order: How to choose among upstreams: by `price`, by `latency`, by `priority` as they are
+            listed, or by a list of providers.
+        upstreams: Further servers. Each inherits the route's settings, except its address, secret
+            and region, and another provider's prices.
     """
 
-    upstream: str
+    upstream: str = ""
     max_output: int = Field(ge=0, le=10_000_000)
     model: str | None = None
     sold_as: str | None = None
@@ -93,12 +149,41 @@ class Route(Section):
     fields: tuple[str, ...] = ()
     refused_fields: tuple[str, ...] = ()
     answer_timeout_s: float = Field(default=300, gt=0, le=86_400)
+    first_token_timeout_s: float = Field(default=30, gt=0, le=86_400)
+    provider: Name | None = None
+    region: Name | None = None
+    order: Annotated[str | tuple[str, ...], BeforeValidator(_order)] = "price"
+    upstreams: tuple["Route", ...] = ()
+    _secret: str = PrivateAttr(default="")
+
+    @field_validator("upstreams", mode="before")
+    @classmethod
+    def _inherit(cls, upstreams: object, info: ValidationInfo) -> object:
+        if not isinstance(upstreams, list | tuple):
+            return upstreams
+        return [inherited(info.data, x) | x if isinstance(x, dict) else x for x in upstreams]
+
+    @model_validator(mode="after")
+    def _has_upstream(self) -> Self:
+        if not (self.upstream or self.upstreams or "order" in self.model_fields_set):
+            raise ValueError("missing setting upstream")
+        if any(not each.upstream or each.upstreams for each in self.upstreams):
+            raise ValueError("each of upstreams needs an upstream, and no upstreams of its own")
+        return self
+
+    def with_secret(self, secret: str, changes: Mapping[str, object]) -> Self:
+        """Returns a copy with these changes, for a server whose API key is `secret`."""
+        copy = self.model_copy(update=changes)
+        copy._secret = secret  # noqa: SLF001 - of the same class
+        return copy
 
     @field_validator("upstream")
     @classmethod
     def _is_address(cls, text: str) -> str:
+        if not text:
+            return text
         parts = urlsplit(text)
-        if parts.scheme not in {"http", "https"} or not parts.hostname:
+        if parts.scheme not in {"http", "https"} or not parts.hostname or not text.isprintable():
             raise ValueError("must be an address such as http://127.0.0.1:8000/v1")
         if parts.query or parts.fragment or parts.username is not None:
             raise ValueError("must not contain a query or credentials; use secret_variable instead")
@@ -125,12 +210,19 @@ class Route(Section):
             ConfigurationError: The variable is not set, or its value cannot be sent in a header.
         """
         if not self.secret_variable:
-            return ""
+            return self._secret
         secret = os.environ.get(self.secret_variable, "").strip()
         if not (secret and secret.isprintable() and secret.isascii()):
             problem = "contains invalid characters" if secret else "is not set"
             raise ConfigurationError(f"The environment variable {self.secret_variable} {problem}.")
         return secret
+
+
+def inherited(route: Mapping[str, object], upstream: Mapping[str, object]) -> dict[str, object]:
+    """Returns the settings that one of a route's `upstreams` takes from the route."""
+    is_same = upstream.get("provider", route.get("provider")) == route.get("provider")
+    skipped = _NOT_INHERITED if is_same else _NOT_INHERITED | _OF_PROVIDER
+    return {name: value for name, value in route.items() if name not in skipped}
 
 
 class Settings(Section):
@@ -139,7 +231,8 @@ class Settings(Section):
     Attributes:
         directory: Its settings, keys and journal. Each gateway needs its own.
         unit: The symbol of the unit that it sells in, as in the profile's address book.
-        account: The account that is paid, by id or name. It belongs to this gateway alone.
+        account: The account that is paid, by id or name. It belongs to this gateway and its
+            replicas alone. A hub's commission goes there, too.
         routes: The models, by the names that clients use.
         profile: The ledger's profile; None for the default locations.
         key: The file of the provider's METER key, or of a key with more rights.
@@ -154,12 +247,18 @@ class Settings(Section):
         max_calls_each: The same for one API key, so that no key takes all of them.
         max_abandoned: How many calls one API key may abandon per minute before it gets 429.
         stop_after_s: How long shutdown lets running calls finish.
+        name: The name of the gateway's own provider, which `account` and `key` belong to.
+        region: Where that provider's servers are.
+        database: The URL of a PostgreSQL database; None for SQLite.
+        commission: What providers that join must pay, in percent of what customers pay them.
+        max_arrears: Routing to a provider stops while it owes more commission, in the unit.
+        register_key: The file of a REGISTER key, with which the admin API adds customers.
     """
 
     directory: Path
     unit: str
     account: str
-    routes: dict[str, Route] = Field(min_length=1)
+    routes: dict[str, Route] = Field(default_factory=dict)
     profile: Path | None = None
     key: Path = Path("meter.key")
     price_key: Path | None = None
@@ -173,10 +272,18 @@ class Settings(Section):
     max_calls_each: int = Field(default=250, gt=0)
     max_abandoned: int = Field(default=10, gt=0, le=1_000_000)
     stop_after_s: float = Field(default=20, ge=0, le=3_600)
+    name: Name = "default"
+    region: Name | None = None
+    database: str | None = Field(default=None, repr=False)
+    commission: Annotated[_Price, AfterValidator(_percent)] | None = None
+    max_arrears: _Price = "10"
+    register_key: Path | None = None
 
     @model_validator(mode="after")
-    def _has_price_key(self) -> Self:
-        priced = [name for name, route in self.routes.items() if route.prices is not None]
+    def _is_complete(self) -> Self:
+        if not self.routes and self.commission is None:
+            raise ValueError("missing setting routes. A hub without any needs a commission")
+        priced = [name for name, _ in self._quoted]
         if priced and self.price_key is None:
             raise ValueError(
                 f"routes.{priced[0]} has prices, so the settings need a price_key to sign them"
@@ -212,14 +319,55 @@ class Settings(Section):
         """
         found = {
             each
-            for name, route in self.routes.items()
-            if route.prices is not None
+            for name, route in self._quoted
             for each in (
                 (NameKind.MODEL, route.sold_as or name),
-                *((NameKind.METER, meter) for meter in route.prices),
+                *((NameKind.METER, meter) for meter in route.prices or ()),
             )
         }
         return sorted(found)
 
+    @property
+    def upstreams(self) -> Iterator[tuple[str, Route]]:
+        """Each model server of each route, with the route's name."""
+        for name, route in self.routes.items():
+            yield from ((name, each) for each in (route, *route.upstreams) if each.upstream)
+
+    @property
+    def _quoted(self) -> Iterator[tuple[str, Route]]:
+        for name, route in self.upstreams:
+            if route.prices is not None and route.provider in {None, self.name}:
+                yield name, route
+
     def file(self, path: Path) -> Path:
         return self.directory / path.expanduser()
+
+
+def as_toml(settings: Settings) -> str:
+    """Serializes settings. JSON's strings, numbers and arrays are valid TOML."""
+    said = settings.model_dump(mode="json", exclude_defaults=True, exclude={"directory", "routes"})
+    if settings.profile == settings.directory.resolve():
+        said["profile"] = "."  # a container may mount the directory at another path
+    lines = _toml_lines(said)
+    for name, route in settings.routes.items():
+        section = f"routes.{json.dumps(name, ensure_ascii=False)}"
+        own = route.model_dump(mode="json", exclude_defaults=True, exclude={"upstreams"})
+        if not (route.upstream or route.upstreams):
+            own["order"] = route.order
+        lines += ["", f"[{section}]", *_toml_lines(own)]
+        for upstream in route.upstreams:
+            given = upstream.model_dump(mode="json", exclude_defaults=True)
+            taken = inherited(own, given)
+            given = upstream.model_dump(mode="json", include={*given, *taken}, exclude_none=True)
+            changed = {key: value for key, value in given.items() if taken.get(key) != value}
+            lines += ["", f"[[{section}.upstreams]]", *_toml_lines(changed)]
+    return "\n".join(lines) + "\n"
+
+
+def _toml_lines(values: Mapping[str, object]) -> list[str]:
+    return [
+        f"{key} = {{ {', '.join(_toml_lines(value))} }}"
+        if isinstance(value, dict)
+        else f"{key} = {json.dumps(value)}"
+        for key, value in values.items()
+    ]

@@ -6,17 +6,20 @@
 Each gateway gets its own account and keys. It never gets the OWNER keys that sign these steps.
 """
 
-import json
 import os
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
 from tallystick import (
+    AccessDenied,
     AccountId,
     Client,
+    InvalidArgument,
     LimitOf,
     MandateId,
+    MandateRow,
     PrincipalId,
     Scope,
     Signer,
@@ -28,11 +31,13 @@ from tallystick.environment import MACHINE
 from tallystick.texts.address_book import AccountEntry
 from tallystick.texts.address_book import AddressBook as Book
 from tallystick.texts.text_files import write_text
-from tallystick_gateway.api_keys import ApiKeys
+from tallystick_gateway.api_keys import ApiKeys, Restrictions
 from tallystick_gateway.billing.payer import Payer
 from tallystick_gateway.directory import lock_directory
 from tallystick_gateway.errors import ConfigurationError
-from tallystick_gateway.settings import FILE_NAME, Route, Settings
+from tallystick_gateway.joining import publish_fee_card
+from tallystick_gateway.providers import Members
+from tallystick_gateway.settings import FILE_NAME, Route, Settings, as_toml
 
 METER_KEY: Final = "meter.key"
 PRICE_KEY: Final = "price.key"
@@ -50,6 +55,8 @@ def open_gateway(
     profile: Path | None = None,
     listen: str = "127.0.0.1:8080",
     metrics: str | None = None,
+    name: str = "default",
+    commission: str | None = None,
 ) -> Settings:
     """Creates the directory of a new gateway, with its account, its keys and `gateway.toml`.
 
@@ -62,6 +69,9 @@ def open_gateway(
         profile: The ledger's profile; None for the default locations.
         listen: The address for clients.
         metrics: The address for Prometheus; None for no metrics.
+        name: The provider's name in responses.
+        commission: What other providers must pay to join, in percent. A hub that sets it needs no
+            routes of its own.
 
     Raises:
         ConfigurationError: There is a gateway already, or a setting is wrong.
@@ -74,7 +84,9 @@ def open_gateway(
             advice="Edit its gateway.toml, or choose another --dir.",
         )
     home.mkdir(mode=_PRIVATE, parents=True, exist_ok=True)
-    is_priced = any(route.prices is not None for route in routes.values())
+    is_priced = any(
+        x.prices is not None for route in routes.values() for x in (route, *route.upstreams)
+    )
     scopes = {METER_KEY: Scope.METER, **({PRICE_KEY: Scope.PRICE} if is_priced else {})}
     for file, scope in scopes.items():
         made = new_key_file(MACHINE.random_bytes(_SEED_BYTES), home.name, owner.principal)
@@ -89,10 +101,13 @@ def open_gateway(
         listen=listen,
         metrics=metrics,
         routes=dict(routes),
+        name=name,
+        commission=commission,
     )
+    publish_fee_card(client, unit, commission or "0", owner=owner)
     register_names(client, settings, owner)
     os.close(lock_directory(home, was_moved=True))  # from now on, a copy is detected
-    write_text(home / FILE_NAME, _as_toml(settings))
+    write_text(home / FILE_NAME, as_toml(settings))
     return settings
 
 
@@ -126,6 +141,7 @@ def issue_api_key(
     owner: Signer,
     daily_limit: int | None = None,
     zone: str = "UTC",
+    restrictions: Restrictions | None = None,
 ) -> str:
     """Creates an API key with its own SPEND key, and returns the secret, which is not stored.
 
@@ -137,6 +153,7 @@ def issue_api_key(
         owner: The customer, with its OWNER key.
         daily_limit: The most that it spends in a day, in minor units.
         zone: The time zone of those days, if an operator has published it.
+        restrictions: Its models, providers, regions, expiry and rate limit.
 
     Raises:
         LookupError: The customer has no such account.
@@ -155,7 +172,7 @@ def issue_api_key(
         of_key = LimitOf.key(spender.public_key)
         client.limits.set(of_key, row.unit, daily_limit, zone=zone, signer=owner)
     signer = Signer(spender, owner.principal, name)
-    return keys.make(name, Payer(row.account, owner.principal, signer))
+    return keys.make(name, Payer(row.account, owner.principal, signer), restrictions)
 
 
 def issue_mandated_key(
@@ -166,6 +183,8 @@ def issue_mandated_key(
     *,
     customer: PrincipalId,
     provider: Signer,
+    more_mandates: Sequence[MandateId] = (),
+    restrictions: Restrictions | None = None,
 ) -> str:
     """Creates an API key that spends under a mandate, and returns its secret.
 
@@ -178,31 +197,31 @@ def issue_mandated_key(
         mandate: What the customer has given the provider.
         customer: Who gave it.
         provider: The provider, with any key.
+        more_mandates: Mandates from the same account to a hub's other providers. The key reaches
+            only providers that it has a mandate for.
+        restrictions: Its models, providers, regions, expiry and rate limit.
 
     Raises:
-        LookupError: The provider has no such mandate.
+        LookupError: No provider has such a mandate.
+        InvalidArgument: The mandates are from different accounts, or two are to one provider.
         ConfigurationError: The name is taken.
     """
-    rows = client.mandates(signer=provider)
-    row = next((each for each in rows if each.mandate == mandate), None)
-    if row is None or row.payee != provider.principal:
-        raise LookupError(f"mandate {mandate.hex()} not found, or not given to this provider")
-    payer = Payer(row.payer_account, customer, mandate=mandate)
-    return ApiKeys(Path(directory)).make(name, payer)
-
-
-def _as_toml(settings: Settings) -> str:
-    """Serializes settings. JSON's strings, numbers and arrays are valid TOML."""
-    said = settings.model_dump(mode="json", exclude_defaults=True, exclude={"directory", "routes"})
-    if settings.profile == settings.directory.resolve():
-        said["profile"] = "."  # a container may mount the directory at another path
-    lines = [f"{name} = {json.dumps(value)}" for name, value in said.items()]
-    for name, route in settings.routes.items():
-        lines += ["", f"[routes.{json.dumps(name, ensure_ascii=False)}]"]
-        for key, value in route.model_dump(mode="json", exclude_defaults=True).items():
-            if isinstance(value, dict):
-                inner = ", ".join(f"{each} = {json.dumps(text)}" for each, text in value.items())
-                lines.append(f"{key} = {{ {inner} }}")
-            else:
-                lines.append(f"{key} = {json.dumps(value)}")
-    return "\n".join(lines) + "\n"
+    keys, wanted = ApiKeys(Path(directory)), {mandate, *more_mandates}
+    files = [each.file for each in Members(keys.database).all() if not each.is_removed]
+    joined = [file.signer(file.meter_key) for file in files]
+    found: dict[MandateId, MandateRow] = {}
+    for signer in (provider, *joined):
+        with suppress(*(() if signer is provider else (AccessDenied,))):  # that provider has left
+            rows = client.mandates(signer=signer) if len(found) < len(wanted) else []
+            found |= {
+                x.mandate: x for x in rows if x.mandate in wanted and x.payee == signer.principal
+            }
+    for missing in wanted - found.keys():
+        raise LookupError(f"mandate {missing.hex()} not found, or not given to this provider")
+    by_payee = {row.payee: row.mandate for row in found.values()}
+    if len(by_payee) < len(found) or len({row.payer_account for row in found.values()}) > 1:
+        raise InvalidArgument("The mandates must be from one account, and one per provider.")
+    is_own = provider.principal not in {each.principal for each in joined}
+    own = by_payee.pop(provider.principal, None) if is_own else None
+    payer = Payer(found[mandate].payer_account, customer, None, own, 0, tuple(by_payee.items()))
+    return keys.make(name, payer, restrictions)

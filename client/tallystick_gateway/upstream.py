@@ -145,6 +145,8 @@ class Upstreams:
             **_base_headers(route),
             **request.headers,
         }
+        if request.id:  # only the call itself is paid, so other requests must be told apart
+            headers["X-Request-Id"] = request.id if attempt else f"{request.id}-probe"
         if route.secret and "anthropic-version" in headers:
             headers["x-api-key"] = route.secret
         return await self._session.post(

@@ -8,8 +8,8 @@ A caller that names its principal gets the route's prices in a quote. Others get
 published rate card.
 
 No state is kept between the two requests: the second is priced again, and its payment must match.
-An offer names the gateway's own account, so a payment is valid at one gateway only. `Holds.accept`
-ensures that it is used once.
+An offer names one provider's account at this gateway, so a payment is valid only there. A claim in
+the database and `Holds.accept` ensure that it is used once.
 """
 
 import re
@@ -48,20 +48,19 @@ def claimed_principal(api_key: str) -> PrincipalId | None:
 
 @dataclass(frozen=True, slots=True)
 class X402:
-    """Creates x402 offers that pay into a gateway's account, and checks payments against those
+    """Creates x402 offers that pay into a provider's account, and checks payments against those
     offers.
     """
 
     ledger_id: LedgerId
-    account: AccountId
     unit: UnitId
 
-    def offer(self, pricing: Pricing, amount: int) -> dict[str, object]:
+    def offer(self, account: AccountId, pricing: Pricing, amount: int) -> dict[str, object]:
         """Returns the x402 offer, as an entry of a 402 response's `accepts` list, for a call that
         costs at most `amount`.
         """
         life_s = int(limits.HOLD_LIFE_S)
-        offer = X402Offer(self.unit, self.account, amount, life_s, pricing.terms, pricing.quote)
+        offer = X402Offer(self.unit, account, amount, life_s, pricing.terms, pricing.quote)
         return offer.requirements(self.ledger_id)
 
     def parse(self, header: str) -> X402Payment:
@@ -84,7 +83,6 @@ class X402:
         reserve, now_ns = payment.reserve, time.time_ns()
         min_life_ns = int(limits.HOLD_LIFE_S) * _NS_PER_S // 2
         problems = {
-            "is to another account": reserve.payee_account != self.account,
             "has other prices or tiers than the offer": reserve.terms != pricing.terms,
             "is too small": reserve.maximum < amount,
             "has expired": payment.valid_until_ns <= now_ns,

@@ -111,7 +111,7 @@ async def test_a_non_streaming_response_is_the_servers_with_the_cost(place):
         reply = await place.chat(gateway, unknown=1, **{"a\r\nb: \x1b": 1})
         streamed = await place.chat(gateway, stream=True)
     got = reply.json
-    assert got.pop("tallystick").keys() == {"hold", "cost", "receipt"}
+    assert got.pop("tallystick").keys() == {"hold", "cost", "receipt", "provider"}
     assert got == sent | MODEL | {"usage": usage | {"cost": 0.022}, "timings": {"n": 1}}
     assert reply.headers["x-tallystick-dropped"] == "unknown, a%0D%0Ab%3A%20%1B"
     assert [each["choices"][0]["delta"] for each in streamed.events] == [{"content": "a"}]

@@ -89,7 +89,9 @@ def test_api_keys_are_made_limited_and_revoked(run: Run, tmp_path: Path) -> None
     keys = ApiKeys(tmp_path / "gateway")
     found = keys.payer(made["api_key"])
     assert found is not None
-    assert made["api_key"] not in (tmp_path / "gateway/api-keys.json").read_text()
+    assert not any(
+        made["api_key"].encode() in x.read_bytes() for x in tmp_path.glob("gateway/*.db*")
+    )
     payer = found[1]
     run("gateway limit acme", "7 USD")
     with Client.from_profile(tmp_path, key=payer.signer) as client:

@@ -10,7 +10,7 @@ from tests.gateway.test_leaving import until
 
 from tallystick import NameKind
 from tallystick_gateway import ApiKeys, Gateway, Settings, limits
-from tallystick_gateway.setup import _as_toml
+from tallystick_gateway.settings import as_toml
 
 
 async def test_anthropics_sdk_works_with_a_base_url_and_a_key(place, monkeypatch):
@@ -45,10 +45,12 @@ async def test_anthropics_sdk_works_with_a_base_url_and_a_key(place, monkeypatch
     assert headers["x-api-key"] == "of-the-provider"
 
 
-@pytest.mark.parametrize(("route", "price"), [({}, "4000.00"), ({"prices": None}, "8000.00")])
-async def test_models_have_the_callers_prices_and_their_context(place, route, price):
+@pytest.mark.parametrize(
+    ("route", "discount", "price"), [({}, 5_000, "4000.00"), ({"prices": None}, 0, "8000.00")]
+)
+async def test_models_have_the_callers_prices_and_their_context(place, route, discount, price):
     place.model.mode, place.model.context = "llama.cpp", 2_048
-    ApiKeys(place.directory).set_discount("ann", 5_000)  # rate cards have no discounts
+    ApiKeys(place.directory).set_discount("ann", discount)
     async with Gateway(place.settings(route)) as gateway:
         (model,) = (await place.post(gateway, "models", None)).json["data"]
         assert (await place.post(gateway, "models/m-small", None)).json == model
@@ -77,7 +79,7 @@ async def test_edited_prices_apply_without_a_restart(place, monkeypatch, caplog)
     monkeypatch.setattr(limits, "RELOAD_EVERY_S", 0.01)
     caplog.set_level("INFO")
     file = place.directory / "gateway.toml"
-    file.write_text(_as_toml(place.settings({"upstream": "http://127.0.0.1:1/v1"})))
+    file.write_text(as_toml(place.settings({"upstream": "http://127.0.0.1:1/v1"})))
 
     async def edit(old, new, logged):
         caplog.clear()

@@ -212,7 +212,7 @@ async def test_an_idle_gateway_is_not_ready_without_the_ledger(place, monkeypatc
     async with Gateway(place.settings()) as gateway:
         reply = await place.post(gateway, "/ready", None)
         assert reply.status == 200
-        assert reply.json == {"ledger": "ok", "journal": "ok", "upstreams": "ok"}
+        assert reply.json == dict.fromkeys(("ledger", "journal", "database", "upstreams"), "ok")
         monkeypatch.setattr(limits, "PROBE_DEADLINE_S", 0.1)
         await place.market.cluster.nodes[0].stop()
         reply = await place.post(gateway, "/ready", None)

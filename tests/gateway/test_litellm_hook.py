@@ -17,7 +17,7 @@ from tests.gateway.test_refusals import leave_only
 
 from tallystick import CaptureSource
 from tallystick_gateway import limits
-from tallystick_gateway.setup import _as_toml
+from tallystick_gateway.settings import as_toml
 
 HELLO = [{"role": "user", "content": "Hello!"}]
 USAGE = {"prompt_tokens": 7, "completion_tokens": 5}
@@ -55,7 +55,7 @@ class Proxy:
     """Calls the hook in LiteLLM's order, for one virtual key."""
 
     def __init__(self, hook: ModuleType, place: Place) -> None:
-        (place.directory / "gateway.toml").write_text(_as_toml(place.settings()))
+        (place.directory / "gateway.toml").write_text(as_toml(place.settings()))
         self.budgets = hook.Budgets(place.directory)
         self.user = SimpleNamespace(api_key=hashlib.sha256(place.api_key.encode()).hexdigest())
 

@@ -3,6 +3,7 @@
 import asyncio
 import importlib.util
 import re
+from contextlib import nullcontext
 from pathlib import Path
 
 import aiohttp
@@ -11,8 +12,7 @@ from tests.gateway.conftest import INPUT, OUTPUT, Place
 from tests.gateway.fake_model import PROMPT_TOKENS
 from tests.gateway.test_calls import HELLO
 
-from tallystick_gateway import Gateway, Route, Settings
-from tallystick_gateway.metrics import Metrics
+from tallystick_gateway import Gateway, Route, Settings, metrics
 
 
 @pytest.fixture
@@ -48,15 +48,15 @@ async def test_the_program_on_the_page_gets_an_answer_and_its_cost(
 async def test_each_metric_is_on_the_page_and_counts(
     place: Place, quoted: set[str], caplog: pytest.LogCaptureFixture
 ) -> None:
-    served: list[Metrics] = []
+    served = []
 
-    def serve(metrics: Metrics, address: str) -> object:
+    def serving(address, registry):
         assert address == "127.0.0.1:1"
-        served.append(metrics)
-        return lambda: None
+        served.append(registry)
+        return nullcontext()
 
     with pytest.MonkeyPatch().context() as patched:
-        patched.setattr(Metrics, "serve", serve)
+        patched.setattr(metrics, "serving", serving)
         settings = place.settings(metrics="127.0.0.1:1")
         async with Gateway(settings) as gateway, place.client(gateway) as client:
             place.model.usage = {"surprise": 1}
@@ -66,11 +66,11 @@ async def test_each_metric_is_on_the_page_and_counts(
             async with aiohttp.ClientSession() as session, session.get(url) as health:
                 assert (health.status, await health.json()) == (
                     200,
-                    dict.fromkeys(("ledger", "journal", "load", "upstreams"), "ok"),
+                    dict.fromkeys(("ledger", "journal", "database", "load", "upstreams"), "ok"),
                 )
-            families = list(served[0].registry.collect())
+            families = list(served[0].collect())
     names = {f"{each.name}_total" if each.type == "counter" else each.name for each in families}
-    assert len(names) == 15
+    assert len(names) == 20
     assert names <= quoted
     found = {
         (sample.name.removeprefix("tallystick_gateway_"), *sample.labels.values()): sample.value

@@ -191,8 +191,8 @@ async def test_money_comes_back_if_the_answer_of_the_ledger_is_lost(
 ) -> None:
     payment, submit = await agent.pay(gateway), Holds._submit
 
-    async def lose(holds: Holds, payment: X402Payment) -> NoReturn:
-        await submit(holds, payment)
+    async def lose(holds: Holds, payment: X402Payment, payee) -> NoReturn:
+        await submit(holds, payment, payee)
         raise ConnectionFailed("the answer is lost")
 
     with monkeypatch.context() as patched:

@@ -1,6 +1,7 @@
 """Two LiteLLM proxies without Redis share one budget, in a separate virtual environment."""
 
 import asyncio
+import gc
 import os
 import re
 import shutil
@@ -23,6 +24,8 @@ from tests.gateway.test_leaving import until
 from tallystick import AsyncClient, Signer
 from tallystick_cluster.layout import free_addresses
 from tallystick_gateway import Settings
+from tallystick_gateway.store.database import Database
+from tallystick_gateway.store.maintenance import back_up
 
 pytestmark = [pytest.mark.install, pytest.mark.cluster, pytest.mark.timeout(1200)]
 
@@ -138,8 +141,11 @@ async def selling(home: Path, manual: str) -> AsyncIterator[tuple[FakeModel, Asy
             await asyncio.to_thread(stack.enter_context, ledger(home, 3))
             key = await asyncio.to_thread(sell, home, model.url, "a")
             await asyncio.to_thread(sell, home, model.url, "b")
-            shutil.copy(home / "a/api-keys.json", home / "b")
-            shutil.copytree(home / "a/spend-keys", home / "b/spend-keys", dirs_exist_ok=True)
+            gc.collect()  # closes the databases
+            for file in (home / "b").glob("gateway.db*"):
+                file.unlink()
+            shutil.copy(home / "a/secret", home / "b")
+            back_up(Database(home / "a"), home / "b/gateway.db")
             (config,) = re.findall(r"```yaml\n(.*?)```", manual, re.DOTALL)
             config = config.replace("http://127.0.0.1:8000/v1", model.url).replace("m-small", "m")
             (home / "config.yaml").write_text(config)

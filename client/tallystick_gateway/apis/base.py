@@ -116,6 +116,8 @@ class Request:
         wants_usage: Whether it wants the usage at the end of the stream.
         wants_running_usage: Whether it wants the usage in each chunk.
         headers: Headers to forward.
+        asked_cap: The cap that the client set, even if the route allows less; 0 for none.
+        id: The hold's id in hexadecimal, once there is one. It is sent upstream as the request id.
     """
 
     api: "Api"
@@ -133,6 +135,8 @@ class Request:
     wants_usage: bool = False
     wants_running_usage: bool = False
     headers: dict[str, str] = field(default_factory=dict)
+    asked_cap: int = 0
+    id: str = ""
 
     @property
     def output_bound(self) -> int:
@@ -236,7 +240,8 @@ class Api(ABC):
                 if given.get(x) != _UNLIMITED
             ]
             request.cap = min([route.max_output, *filter(None, caps)])
-            request.is_cap_added = not any(caps)
+            request.asked_cap = min(filter(None, caps), default=0)
+            request.is_cap_added = not request.asked_cap
             request.is_stream = request_allowlist.boolean(given, "stream")
             counts = (
                 request_allowlist.integer(given, name, limits.MAX_CHOICES) for name in CHOICE_FIELDS

@@ -51,10 +51,17 @@ def upstream_error(
     error inside a 200 response. `retry_after` is the server's Retry-After header.
     """
     error = as_object(body.get("error")) or body
+    status = status or _status_of(error, *(_name(route, error.get(x)) for x in ("code", "type")))
+    converted = _convert(route, model, body, status, retry_after)
+    converted.is_refusal = 400 <= status < 500
+    return converted
+
+
+def _convert(route: Route, model: str, body: Json, status: int, retry_after: str) -> UpstreamError:
+    error = as_object(body.get("error")) or body
     texts = (error.get("message"), body.get("error"), body.get("detail"))
     message = next((each for each in texts if type(each) is str), "")
     code, kind, param = (_name(route, error.get(name)) for name in ("code", "type", "param"))
-    status = status or _status_of(error, code, kind)
     is_context = _CONTEXT.search(f"{code} {kind} {message}")
     is_about_request = status < 500 and (status or _CONTEXT.search(f"{code} {kind}"))
     if not is_about_request and not _INPUT_TOO_LARGE.fullmatch(message):

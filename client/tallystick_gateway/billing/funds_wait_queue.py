@@ -5,6 +5,7 @@ call waits until one of this gateway's holds on the account has ended, and then 
 retry in the order of their arrival, and new calls queue behind those that wait.
 
 Nobody waits for money that other payees hold, because the gateway is not notified of its release.
+Nor is it notified by its other workers, so with several of them a call also retries after a pause.
 """
 
 import asyncio
@@ -88,14 +89,15 @@ class _Refusal:
 
 
 class WaitQueue:
-    def __init__(self, *, limits_report_holds: bool = True) -> None:
+    def __init__(self, *, limits_report_holds: bool = True, is_shared: bool = False) -> None:
         """Creates the wait queue. `limits_report_holds` is whether the ledger's spending limit
-        errors say if open holds are the cause.
+        errors say if open holds are the cause. `is_shared` is whether other workers create holds.
         """
         self._accounts: dict[AccountId, _Account] = {}
         self._refusals: dict[Hashable, _Refusal] = {}
         self._positions = count()
         self._limits_report_holds = limits_report_holds
+        self._is_shared = is_shared
 
     @property
     def waiting(self) -> int:
@@ -141,6 +143,10 @@ class WaitQueue:
                 if isinstance(error, RecordRefused) and not isinstance(error, _ABOUT_PRICES):
                     queue.refusal = error
                     self._cache(spender, _Refusal(error, amount, ended, loop.time()))
+                    is_held = isinstance(error, FundsHeld) or getattr(error, "by_holds", False)
+                    if self._is_shared and is_held and not queue.active:
+                        queue.active += 1  # stands for the other workers' holds
+                        loop.call_later(limits.REFUSAL_CACHE_S, self.hold_ended, account)
                     if self._may_pass(error) and (queue.active or queue.ended != ended):
                         must_wait, wake_first = True, queue.ended != ended
                         continue

@@ -2,6 +2,8 @@
 
     quote NUMBER HEX               a quote that later lines refer to as @NUMBER
     open HOLD UNTIL QUOTE          a RESERVE is about to be sent; the ledger may execute it UNTIL
+    open HOLD UNTIL QUOTE ACCOUNT  the same, for a provider that has joined a hub
+    x402 HOLD                      the hold is only claimed by a payment, until its next `open` line
     used HOLD input=7,output=20 1  the call's usage so far, and who counted it; the last one wins
     more HOLD 12                   that usage, plus so many estimated output tokens
     done HOLD                      the hold has ended, or was never made
@@ -14,7 +16,7 @@ Lines are not synced. They survive the death of the process, but a power failure
 seconds. An unterminated last line is ignored; any other invalid line prevents the start.
 
 The file is compacted at startup and whenever it has grown. Version 1 has no `quote` and `more`
-lines: its `open` lines contain the quote itself.
+lines: its `open` lines contain the quote itself. Version 2 has no accounts and no `x402` lines.
 """
 
 import logging
@@ -32,7 +34,7 @@ from tallystick_gateway import limits
 from tallystick_gateway.errors import ConfigurationError, JournalFull
 
 _LOG: Final = logging.getLogger("tallystick.gateway")
-_HEADERS: Final = ("tallystick-gateway-journal 1", "tallystick-gateway-journal 2")
+_HEADERS: Final = tuple(f"tallystick-gateway-journal {version}" for version in (1, 2, 3))
 _PRIVATE: Final = 0o600
 _TEST_WRITE: Final = " " * 8_192  # without a newline, so a reader ignores it
 
@@ -59,12 +61,16 @@ class OpenHold:
         quote: The quote that prices it, in hexadecimal; empty for a rate card.
         base: The usage of the latest `used` line, in meters that have a price.
         more_output: The tokens of the latest `more` line after it.
+        account: The account that is paid, in hexadecimal; empty for the gateway's own.
+        is_unverified: Whether the id comes from an x402 payment that has not been verified yet.
     """
 
     until_ns: int = 0
     quote: str = ""
     base: Used | None = None
     more_output: int = 0
+    account: str = ""
+    is_unverified: bool = False
 
     @property
     def used(self) -> Used | None:
@@ -100,6 +106,19 @@ class Journal:
     def open_holds(self) -> Mapping[HoldId, OpenHold]:
         """A live view of the holds that may still be open on the ledger."""
         return MappingProxyType(self._open)
+
+    def adopt(self, path: Path) -> None:
+        """Takes over the holds of a journal whose worker no longer exists, and deletes that file.
+
+        Raises:
+            ConfigurationError, JournalFull: That file is damaged, or this one cannot be written.
+        """
+        for hold, entry in Journal(path).open_holds.items():
+            used, entry.base, entry.more_output = entry.used, None, 0
+            self.add(hold, entry)
+            if used is not None:
+                self.record(hold, used)
+        path.unlink()
 
     def compact(self) -> None:
         """Rewrites the file with only the open holds. On a full disk, keeps the existing file.
@@ -246,7 +265,9 @@ class Journal:
         hold = HoldId(bytes.fromhex(words[1]))
         if words[0] == "open":
             quote = quotes[words[3]] if words[3].startswith("@") else words[3]
-            self._open[hold] = OpenHold(int(words[2]), quote)
+            self._open[hold] = OpenHold(int(words[2]), quote, account="".join(words[4:]))
+        elif words[0] == "x402":
+            self._open[hold].is_unverified = True
         elif words[0] == "used":
             usage = parse_usage(words[2]) if words[2] else Usage({})
             entry = self._open[hold]
@@ -263,14 +284,15 @@ def _open_lines(hold: HoldId, entry: OpenHold, quotes: dict[str, int]) -> str:
     """Returns the journal's `open` line for a hold. If the hold's quote is not yet in `quotes`,
     adds it there and prepends a `quote` line.
     """
-    line = f"open {hold.hex()} {entry.until_ns} "
-    if not entry.quote:
-        return f"{line}\n"
-    definition = ""
-    if entry.quote not in quotes:
-        quotes[entry.quote] = len(quotes)
-        definition = f"quote {quotes[entry.quote]} {entry.quote}\n"
-    return f"{definition}{line}@{quotes[entry.quote]}\n"
+    definition = reference = ""
+    if entry.quote:
+        if entry.quote not in quotes:
+            quotes[entry.quote] = len(quotes)
+            definition = f"quote {quotes[entry.quote]} {entry.quote}\n"
+        reference = f"@{quotes[entry.quote]}"
+    account = entry.account and f" {entry.account}"
+    claim = f"x402 {hold.hex()}\n" if entry.is_unverified else ""
+    return f"{definition}open {hold.hex()} {entry.until_ns} {reference}{account}\n{claim}"
 
 
 def _used_line(hold: HoldId, used: Used) -> str:

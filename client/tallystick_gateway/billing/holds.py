@@ -1,6 +1,6 @@
 """Creates, extends and settles the holds that pay for calls.
 
-    hold = await holds.reserve(payer, pricing, amount)  # the most that the call can cost
+    hold = await holds.reserve(payer, payee, pricing, amount)  # the most that it can cost
     hold.record(used)                                   # before each write to the client
     charge = await hold.settle(used)                    # captures it and releases the rest
 
@@ -11,10 +11,10 @@ Invariants:
 - Every hold that can exist is in the journal, from before its RESERVE is sent until it has ended.
   After a crash, `Holds.recover` charges what the journal recorded.
 - A charge is retried until the ledger has answered, however long that takes.
-- An open hold on the gateway's account that is not in the journal is an orphan, and is released at
-  startup. So an account belongs to one gateway.
-- An x402 payment is served once: only while its hold is open on the gateway's account, and only if
-  it is not in the journal yet.
+- A worker ends only the holds in its own journal, so workers can share accounts. An open hold that
+  is in no journal is an orphan. It is released at startup, unless other machines may have it.
+- An x402 payment is served once: only while its hold is open, and only by the worker that has
+  claimed it in the database (see `x402.py`).
 - One signer's trouble never marks the ledger as unreachable.
 
 Charges run as background tasks. A caller waits a limited time for the receipt.
@@ -23,14 +23,15 @@ Charges run as background tasks. A caller waits a limited time for the receipt.
 import asyncio
 import logging
 import time
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from math import inf
 from typing import Any, Final, TypeVar
 
 from tallystick import (
+    AccessDenied,
     AccountId,
     AsyncClient,
     ConnectionFailed,
@@ -51,20 +52,22 @@ from tallystick import (
     TallystickError,
     TooLate,
     UnknownKey,
+    Unpriced,
     Usage,
     X402Payment,
 )
 from tallystick_gateway import limits
 from tallystick_gateway.billing.funds_wait_queue import WaitQueue
 from tallystick_gateway.billing.hold_journal import Journal, OpenHold, Used
-from tallystick_gateway.billing.payer import Payer
+from tallystick_gateway.billing.payer import Payee, Payer
 from tallystick_gateway.billing.pricing import Pricing
-from tallystick_gateway.errors import ConfigurationError, JournalFull, PaymentRefused, Throttled
+from tallystick_gateway.errors import JournalFull, PaymentRefused, Throttled
 
 _LOG: Final = logging.getLogger("tallystick.gateway")
 _NS_PER_S: Final = 1_000_000_000
 _NO_MANDATE: Final = MandateId(bytes(16))
 _T = TypeVar("_T")
+PAYMENT_IN_USE: Final = "This payment is already being used by another request."
 # After these errors, an x402 payment certainly holds no money for this call.
 PAYMENT_FAILED: Final = (
     PaymentRefused,
@@ -99,17 +102,23 @@ class Hold:
     """
 
     def __init__(
-        self, holds: "Holds", hold: HoldId, payer: Payer, pricing: Pricing, at_ns: int, amount: int
+        self,
+        holds: "Holds",
+        hold: HoldId,
+        parties: tuple[Payer, Payee],
+        pricing: Pricing,
+        at_ns: int,
+        amount: int,
     ) -> None:
         self.id = hold
-        self.payer = payer
+        self.payer, self.payee = parties
         self.amount = amount
         self.renew_at = self.serve_until = 0.0
         self._holds = holds
         self._pricing = pricing
         self._created_at_ns = at_ns
         # The smallest extension that was refused. A refusal is a record, so none is repeated.
-        self._refused = inf if payer.signer or payer.mandate else 0
+        self._refused = inf if self.payer.signer or self.payer.mandate else 0
 
     def cost(self, usage: Usage) -> int:
         """Returns the price of a usage, in minor units."""
@@ -173,6 +182,7 @@ class Hold:
                     usage=served,
                     source=used.source,
                     final=True,
+                    signer=self.payee.signer,
                     deadline_s=limits.END_DEADLINE_S,
                 )
                 receipt = await self._holds.end(self, capture)
@@ -182,18 +192,12 @@ class Hold:
 
 
 class Holds:
-    """Manages one gateway's holds. `uncharged` counts the calls whose charge the ledger
+    """Manages one worker's holds. `uncharged` counts the calls whose charge the ledger
     rejected.
     """
 
-    def __init__(
-        self, client: AsyncClient, account: AccountId, journal: Journal, queue: WaitQueue
-    ) -> None:
-        """Creates the hold manager. `client` must sign with a METER key of the provider that owns
-        `account`.
-        """
+    def __init__(self, client: AsyncClient, journal: Journal, queue: WaitQueue) -> None:
         self.client = client
-        self.account = account
         self.journal = journal
         self.uncharged = 0
         self._queue = queue
@@ -204,7 +208,6 @@ class Holds:
         self._reachable.set()
         self._probe: asyncio.Task[None] | None = None
         self._throttled: dict[bytes, float] = {}  # until when, by principal or public key
-        self._submitting: set[HoldId] = set()  # x402 payments whose outcome is not known yet
 
     @property
     def is_unreachable(self) -> bool:
@@ -219,7 +222,7 @@ class Holds:
         """Returns the amount of an account's funds that is on hold for running calls."""
         return sum(x.amount for x in self._active.values() if x.payer.account == account)
 
-    async def reserve(self, payer: Payer, pricing: Pricing, amount: int) -> Hold:
+    async def reserve(self, payer: Payer, payee: Payee, pricing: Pricing, amount: int) -> Hold:
         """Creates a hold, signed by the payer's SPEND key or under its mandate.
 
         Raises:
@@ -229,11 +232,17 @@ class Holds:
             TallystickError: As `client.holds.reserve`.
         """
         self._check_admission(payer.principal)
+        if payer.signer is None:
+            payer = replace(payer, mandate=payer.mandate_to(payee))
         hold = await self._queue.reserve(
             payer.account,
-            lambda: self._reserve(payer, pricing, amount),
+            lambda: self._reserve(payer, payee, pricing, amount),
             limits.WAIT_FOR_HOLDS_S,
-            spender=(payer.account, payer.mandate or (payer.signer and payer.signer.public_key)),
+            spender=(
+                payer.account,
+                payee,
+                payer.signer.public_key if payer.signer else payer.mandate,
+            ),
             amount=amount,
         )
         self._active[hold.id] = hold
@@ -242,26 +251,26 @@ class Holds:
         hold.serve_until = now + limits.HOLD_LIFE_S * 7 / 8
         return hold
 
-    async def _reserve(self, payer: Payer, pricing: Pricing, amount: int) -> Hold:
+    async def _reserve(self, payer: Payer, payee: Payee, pricing: Pricing, amount: int) -> Hold:
         journaled: list[HoldId] = []
 
         def write_ahead(hold: HoldId) -> None:
             if journaled:  # the SDK retries with a new id only if the last one was not created
                 self.journal.remove(journaled.pop())
             valid_ns = int((limits.RESERVE_VALID_S + limits.CLOCK_MARGIN_S) * _NS_PER_S)
-            self.journal.add(hold, OpenHold(time.time_ns() + valid_ns, pricing.quote_hex))
+            self.journal.add(hold, _entry(payee, time.time_ns() + valid_ns, pricing.quote_hex))
             journaled.append(hold)
 
         quote = None if pricing.is_redeemed else pricing.quote
         try:
             created = await self.client.holds.reserve(
                 payer.account,
-                self.account,
+                payee.account,
                 amount,
-                terms=pricing.terms,
+                terms=replace(pricing.terms, end_user=payer.tag),
                 quote=quote,
                 expires_in_s=limits.HOLD_LIFE_S,
-                signer=payer.signer,
+                signer=payer.signer or payee.signer,
                 note_id=write_ahead,
                 valid_for_s=limits.RESERVE_VALID_S,
                 deadline_s=limits.RESERVE_DEADLINE_S,
@@ -272,17 +281,17 @@ class Holds:
             if not isinstance(error, QuoteNotFound) or quote is pricing.quote:
                 raise
             pricing.is_redeemed = False  # as after a restore from a backup
-            return await self._reserve(payer, pricing, amount)
+            return await self._reserve(payer, payee, pricing, amount)
         except BaseException as error:  # the ledger may have created it, or may still do so
             for hold in journaled:
-                self._spawn(self._end_from_journal(hold, self.journal.open_holds[hold]))
-            self._diagnose(error, payer.principal if payer.signer else None)
+                self._spawn(self._end_from_journal(hold, payee))
+            self._diagnose(error, payer.principal if payer.signer else None, payee)
             raise
         pricing.is_redeemed = True
-        return Hold(self, created.id, payer, pricing, created.receipt.timestamp_ns, amount)
+        return Hold(self, created.id, (payer, payee), pricing, created.receipt.timestamp_ns, amount)
 
-    async def accept(self, payment: X402Payment, pricing: Pricing) -> Hold:
-        """Submits an x402 payment. The caller must already have checked its account and terms.
+    async def accept(self, payment: X402Payment, payee: Payee, pricing: Pricing) -> Hold:
+        """Submits an x402 payment. The caller must already have checked and claimed it.
 
         Raises:
             PaymentRefused: It was used before, or names another principal than its signer's.
@@ -291,30 +300,31 @@ class Holds:
         """
         self._check_admission(payment.signer)  # not the principal, which is only a claim yet
         hold_id, reserve = payment.hold, payment.reserve
-        if hold_id in self._submitting or hold_id in self.journal.open_holds:
-            raise PaymentRefused("This payment is already being used by another request.")
-        self._submitting.add(hold_id)
+        if hold_id in self.journal.open_holds:
+            raise PaymentRefused(PAYMENT_IN_USE)
+        until_ns = min(payment.valid_until_ns, time.time_ns() + int(limits.HOLD_LIFE_S * _NS_PER_S))
+        until_ns += int(limits.CLOCK_MARGIN_S * _NS_PER_S)
+        self.journal.add(hold_id, replace(_entry(payee, until_ns), is_unverified=True))
         try:
-            receipt = await self._submit(payment)
-            self.journal.add(hold_id, OpenHold(quote=pricing.quote_hex))
+            receipt = await self._submit(payment, payee)
+            self.journal.add(hold_id, _entry(payee, quote=pricing.quote_hex))
         except PAYMENT_FAILED:
-            self._submitting.discard(hold_id)
+            self.journal.remove(hold_id)
             raise
         except BaseException as error:  # the ledger may have created it, or may still do so
-            self._spawn(self._release_payment(payment))
+            self._spawn(self._end_from_journal(hold_id, payee))
             self._diagnose(error, payment.signer)
             raise
-        self._submitting.discard(hold_id)
         self._queue.hold_added(reserve.payer_account)
-        payer = Payer(reserve.payer_account, payment.principal)
-        hold = Hold(self, hold_id, payer, pricing, receipt.timestamp_ns, reserve.maximum)
+        parties = Payer(reserve.payer_account, payment.principal), payee
+        hold = Hold(self, hold_id, parties, pricing, receipt.timestamp_ns, reserve.maximum)
         left_s = (reserve.expires_at_ns - time.time_ns()) / _NS_PER_S
         hold.serve_until = asyncio.get_running_loop().time() + left_s * 7 / 8
         hold.renew_at = inf
         self._active[hold_id] = hold
         return hold
 
-    async def _submit(self, payment: X402Payment) -> Receipt:
+    async def _submit(self, payment: X402Payment, payee: Payee) -> Receipt:
         """Submits an x402 payment, and returns its receipt if the payment's hold is open.
 
         The hold's id depends on the signer's principal, which the payer only claims. A false claim
@@ -323,32 +333,34 @@ class Holds:
         deadline_s = limits.RESERVE_DEADLINE_S
         receipt = await self.client.submit(payment.envelope, deadline_s=deadline_s)
         receipt.require_ok()
-        (row,) = await self.client.holds.get([payment.hold], deadline_s=deadline_s)
+        (row,) = await self.client.holds.get(
+            [payment.hold], signer=payee.signer, deadline_s=deadline_s
+        )
         if row is None or row.created_at_ns != receipt.timestamp_ns:
             raise PaymentRefused("The payment's principal does not match its signing key.")
         if not row.is_open:
             raise PaymentRefused("This payment was already used. Send a new payment.")
         return receipt
 
-    async def _release_payment(self, payment: X402Payment) -> None:
-        """Releases the hold of an x402 payment whose call was not served, as soon as the hold
-        appears on the ledger.
+    async def _is_unserved_payment(self, hold: HoldId, payee: Payee, until_ns: int) -> bool:
+        """Waits until an unverified x402 payment's hold appears on the ledger, or no longer can.
+
+        The payer only claims the id. A hold on another account is not this payment's, and neither
+        is one with an API key's tag, which another worker may be serving.
         """
-        pause_s, now_ns = limits.FIRST_PAUSE_S, time.time_ns()
-        until_ns = min(payment.valid_until_ns, now_ns + int(limits.HOLD_LIFE_S * _NS_PER_S))
-        is_certain = False
-        while not is_certain:
+        pause_s, holds = limits.FIRST_PAUSE_S, self.client.holds
+        while not payee.has_left:
             await asyncio.sleep(pause_s)
             pause_s = min(2 * pause_s, limits.LONGEST_PAUSE_S)
-            has_expired = time.time_ns() > until_ns + int(limits.CLOCK_MARGIN_S * _NS_PER_S)
+            has_expired = time.time_ns() > until_ns
             with suppress(TallystickError):
-                (row,) = await self.client.holds.get([payment.hold])
-                is_certain = has_expired
-                # A hold on another account is not this payment's, whatever its payer claims.
-                if row is not None and row.is_open and row.payee_account == self.account:
-                    await self._end_with_retries(payment.hold, None)
-                    is_certain = True
-        self._submitting.discard(payment.hold)
+                (row,) = await holds.get([hold], signer=payee.signer)
+                if row is not None and row.is_open and row.payee_account == payee.account:
+                    (terms,) = await holds.get_terms([hold], signer=payee.signer)
+                    return terms is None or not any(terms.end_user)
+                if has_expired:
+                    break
+        return False
 
     async def extend(self, hold: Hold, additional: int, deadline_s: float) -> None:
         """Adds to a hold's amount, and renews its lifetime."""
@@ -358,7 +370,7 @@ class Holds:
             additional,
             expires_in_s=limits.HOLD_LIFE_S,
             under_mandate=hold.payer.signer is None,
-            signer=hold.payer.signer,
+            signer=hold.payer.signer or hold.payee.signer,
             deadline_s=deadline_s,
         )
         hold.serve_until = serve_until
@@ -371,7 +383,7 @@ class Holds:
         """
 
         async def end() -> Receipt | None:
-            receipt = await self._end_with_retries(hold.id, capture)
+            receipt = await self._end_with_retries(hold.id, hold.payee, capture)
             self._queue.hold_ended(hold.payer.account)
             return receipt
 
@@ -385,35 +397,37 @@ class Holds:
         self.uncharged += 1
         _LOG.error("The hold %s was not charged: %s", hold.hex(), error)
 
-    async def recover(self, *, release_orphans: bool = False) -> None:
-        """Closes the holds that an earlier gateway process left open. Call this method before the
-        first `reserve`.
-
-        Args:
-            release_orphans: Release open holds even though there is no journal.
+    async def find_orphans(
+        self, payees: Iterable[Payee], known: set[HoldId]
+    ) -> dict[HoldId, Payee]:
+        """Returns the open holds on the payees' accounts that are not in `known`.
 
         Raises:
-            ConfigurationError: There is no journal, but the account has open holds.
-            TallystickError: The ledger is unreachable, or this key may not read the account.
+            TallystickError: The ledger is unreachable, or the gateway's key may not read its
+                account.
         """
-        rows = await self.client.holds.list_open(self.account)
-        journaled = dict(self.journal.open_holds)
-        orphans = {row.hold: OpenHold() for row in rows if row.hold not in journaled}
-        if orphans and self.journal.is_new and not release_orphans:
-            raise ConfigurationError(
-                f"The gateway's journal is missing, but its account has {len(orphans)} open holds. "
-                "They may be another gateway's, or this gateway's disk was wiped.",
-                advice="Give each gateway its own account. If this is the only one, start it with "
-                "--release, which makes the calls under these holds free.",
-            )
-        self.journal.compact()
-        for hold, entry in orphans.items():
-            try:
-                self.journal.add(hold, entry)  # so that it cannot be used as an x402 payment
-            except JournalFull:
-                self._submitting.add(hold)
-        for hold, entry in (journaled | orphans).items():
-            self._spawn_ending(self._end_from_journal(hold, entry))
+        found: dict[HoldId, Payee] = {}
+        for payee in payees:
+            with suppress(*(() if payee.is_own else (AccessDenied, LookupError))):
+                rows = await self.client.holds.list_open(payee.account, signer=payee.signer)
+                found |= {row.hold: payee for row in rows if row.payee_account == payee.account}
+        return {hold: payee for hold, payee in found.items() if hold not in known}
+
+    def recover(self, payees: Iterable[Payee], orphans: Mapping[HoldId, Payee]) -> None:
+        """Ends the holds in the journal, which an earlier process left open, and releases the
+        orphans. Call this method before the first `reserve`.
+        """
+        by_account = {_entry(payee).account: payee for payee in payees}
+        for hold, entry in [*self.journal.open_holds.items()]:
+            if payee := by_account.get(entry.account):
+                self._spawn_ending(self._end_from_journal(hold, payee))
+            else:  # the database was restored from a backup without that provider
+                self.count_uncharged(hold, LookupError(f"no provider has account {entry.account}"))
+                self.journal.remove(hold)
+        for hold, payee in orphans.items():
+            with suppress(JournalFull):
+                self.journal.add(hold, _entry(payee))  # so that it cannot be an x402 payment
+            self._spawn_ending(self._end_with_retries(hold, payee, None))
         self._spawn(self._renew_forever())
 
     async def close(self) -> None:
@@ -427,7 +441,12 @@ class Holds:
         await asyncio.gather(*self._tasks, return_exceptions=True)
         self.journal.close()
 
-    async def _end_from_journal(self, hold: HoldId, entry: OpenHold) -> None:
+    async def _end_from_journal(self, hold: HoldId, payee: Payee) -> None:
+        entry = self.journal.open_holds[hold]
+        if entry.is_unverified and not await self._is_unserved_payment(hold, payee, entry.until_ns):
+            self.journal.remove(hold)
+            return
+
         async def capture(used: Used) -> Receipt:
             charged = await self.client.holds.capture_usage(
                 hold,
@@ -435,15 +454,20 @@ class Holds:
                 source=used.source,
                 final=True,
                 quote=Quote.from_hex(entry.quote) if entry.quote else None,
+                signer=payee.signer,
                 deadline_s=limits.END_DEADLINE_S,
             )
             return charged.receipt
 
         charge = None if entry.used is None else partial(capture, entry.used)
-        await self._end_with_retries(hold, charge, entry.until_ns)
+        await self._end_with_retries(hold, payee, charge, entry.until_ns)
 
     async def _end_with_retries(
-        self, hold: HoldId, capture: Callable[[], Awaitable[Receipt]] | None, until_ns: int = 0
+        self,
+        hold: HoldId,
+        payee: Payee,
+        capture: Callable[[], Awaitable[Receipt]] | None,
+        until_ns: int = 0,
     ) -> Receipt | None:
         """Captures or releases a hold, retrying without limit. Returns the capture's receipt.
 
@@ -453,20 +477,27 @@ class Holds:
         while True:
             try:
                 if capture is None:
-                    await self.client.holds.release(hold, deadline_s=limits.END_DEADLINE_S)
+                    await self.client.holds.release(
+                        hold, signer=payee.signer, deadline_s=limits.END_DEADLINE_S
+                    )
                 else:
                     receipt = await capture()
                 break
-            except (RecordRefused, LookupError) as error:
+            except (RecordRefused, LookupError, Unpriced) as error:
                 may_appear = isinstance(error, HoldNotFound | LookupError)
                 if not may_appear or time.time_ns() > until_ns:
-                    if capture is None or await self._was_captured(hold):
+                    if capture is None or await self._was_captured(hold, payee):
                         break
                     self.count_uncharged(hold, error)
                     capture = None
                     continue
             except TallystickError as error:
-                self._diagnose(error)
+                if not payee.is_own and (isinstance(error, UnknownKey) or payee.has_left):
+                    payee.has_left = True  # only the provider can end the hold now
+                    if capture is not None:
+                        self.count_uncharged(hold, error)
+                    break
+                self._diagnose(error, payee=payee)
             if self.is_unreachable:
                 with suppress(TimeoutError):
                     await asyncio.wait_for(self._reachable.wait(), pause_s)
@@ -476,10 +507,10 @@ class Holds:
         self.journal.remove(hold)
         return receipt
 
-    async def _was_captured(self, hold: HoldId) -> bool:
+    async def _was_captured(self, hold: HoldId, payee: Payee) -> bool:
         """Whether an earlier attempt or process has charged the hold."""
         with suppress(TallystickError):
-            (row,) = await self.client.holds.get([hold])
+            (row,) = await self.client.holds.get([hold], signer=payee.signer)
             return row is not None and not row.is_open and row.captured > 0
         return False
 
@@ -505,7 +536,9 @@ class Holds:
         if left_s > 0:
             raise Throttled(left_s)
 
-    def _diagnose(self, error: BaseException, customer: bytes | None = None) -> None:
+    def _diagnose(
+        self, error: BaseException, customer: bytes | None = None, payee: Payee | None = None
+    ) -> None:
         """Handles a failed envelope: throttles the customer if it exceeded its own quota, or checks
         whether the ledger is available.
 
@@ -519,8 +552,9 @@ class Holds:
             self._throttled[customer] = asyncio.get_running_loop().time() + limits.THROTTLE_S
             raise Throttled(max(limits.THROTTLE_S, error.retry_after_s)) from error
         if isinstance(error, ConnectionFailed | NoLeader | OutcomeUnknown | Overloaded):
-            # A customer can cause an unknown outcome, so that is left to the probe to judge.
-            if customer is None or isinstance(error, ConnectionFailed | NoLeader):
+            # A customer or a joined provider can cause the others, so the probe judges those.
+            is_own = customer is None and (payee is None or payee.is_own)
+            if is_own or isinstance(error, ConnectionFailed | NoLeader):
                 self._mark_unreachable(error)
             if self._probe is None or self._probe.done():
                 self._probe = self._spawn(self._probe_until_reachable())
@@ -555,3 +589,7 @@ class Holds:
         self._endings.add(task)
         task.add_done_callback(self._endings.discard)
         return task
+
+
+def _entry(payee: Payee, until_ns: int = 0, quote: str = "") -> OpenHold:
+    return OpenHold(until_ns, quote, account="" if payee.is_own else payee.account.hex())

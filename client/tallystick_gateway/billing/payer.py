@@ -1,18 +1,35 @@
-"""Who pays for a call, and how much that payer can still spend."""
+"""Who pays for a call, who is paid, and how much that payer can still spend."""
 
 import time
-from dataclasses import dataclass
+from collections.abc import Iterable
+from dataclasses import dataclass, field
 
 from tallystick import (
     AccountId,
+    AccountRow,
     AsyncClient,
     LimitOf,
+    LimitRow,
     MandateId,
+    MandateRow,
     PrincipalId,
     Signer,
     TallystickError,
 )
 from tallystick_gateway import limits
+
+
+@dataclass(eq=False, slots=True)
+class Payee:
+    """A provider's account, with its METER key.
+
+    `is_own` for the gateway's own provider. `has_left` once another provider has revoked the key.
+    """
+
+    account: AccountId
+    signer: Signer
+    is_own: bool = True
+    has_left: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -26,6 +43,8 @@ class Payer:
         mandate: That mandate. With neither, the customer signed the hold itself (x402), and the
             gateway cannot extend it.
         discount: The discount on the prices of routes, in basis points.
+        mandates: The mandates to a hub's other providers, each after that provider's principal.
+        tag: The `end_user` of its holds, which identifies the API key.
     """
 
     account: AccountId
@@ -33,6 +52,13 @@ class Payer:
     signer: Signer | None = None
     mandate: MandateId | None = None
     discount: int = 0
+    mandates: tuple[tuple[PrincipalId, MandateId], ...] = ()
+    tag: bytes = field(default=bytes(16), compare=False)
+
+    def mandate_to(self, payee: Payee) -> MandateId | None:
+        if payee.is_own and self.mandate:
+            return self.mandate
+        return next((each for to, each in self.mandates if to == payee.signer.principal), None)
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,42 +75,53 @@ class Allowance:
 
 
 async def read_allowance(
-    client: AsyncClient, payer: Payer, payee: AccountId, held: int
+    client: AsyncClient, payer: Payer, payee: Payee, held: int
 ) -> Allowance | None:
     """Returns the most that a payer can reserve, based on the balance, limits or mandate that the
     gateway can read. Returns None if none is readable.
 
     A SPEND key reads the balance and the limits. Under a mandate, only the mandate is readable.
-    `client` signs with the provider's key, `payee` is the gateway's account, and `held` is what the
-    payer's running calls hold.
+    `held` is what the payer's running calls hold.
     """
     deadline_s = limits.PROBE_DEADLINE_S
     bounds: list[tuple[int, int, str]] = []
     try:
         if payer.signer is None:
-            for row in await client.mandates(deadline_s=deadline_s):
-                if row.mandate == payer.mandate:
-                    rest = row.cap - row.used
-                    bounds.append((rest, rest + held, "The rest of the mandate"))
-                    bounds.append((row.cap_each, row.cap_each, "The mandate's cap per call"))
+            if row := await read_mandate(client, payer, payee):
+                rest = row.cap - row.used
+                bounds.append((rest, rest + held, "The rest of the mandate"))
+                bounds.append((row.cap_each, row.cap_each, "The mandate's cap per call"))
         elif account := await client.accounts.get(
             payer.account, signer=payer.signer, deadline_s=deadline_s
         ):
             total = account.available + account.debits_pending
             bounds.append((account.available, total, "The available balance"))
-            subjects = {
-                LimitOf.key(payer.signer.public_key).subject,
-                LimitOf.account(payer.account).subject,
-                LimitOf.principal(payer.principal).subject,
-                LimitOf.payee(payer.account, payee).subject,
-            }
-            for limit in await client.limits(signer=payer.signer, deadline_s=deadline_s):
-                if limit.unit == account.unit and limit.subject in subjects:
-                    rest = limit.amount - limit.used_at(time.time_ns())
-                    bounds.append((rest, min(limit.amount, rest + held), "The rest of the limit"))
+            for limit in await read_limits(client, payer.signer, account, [payee]):
+                rest = limit.amount - limit.used_at(time.time_ns())
+                bounds.append((rest, min(limit.amount, rest + held), "The rest of the limit"))
     except TallystickError:
         return None
     if not bounds:
         return None
     amount, _, source = min(bounds)
     return Allowance(max(0, amount), max(0, min(later for _, later, _ in bounds)), source)
+
+
+async def read_mandate(client: AsyncClient, payer: Payer, payee: Payee) -> MandateRow | None:
+    rows = await client.mandates(signer=payee.signer, deadline_s=limits.PROBE_DEADLINE_S)
+    mandate = payer.mandate_to(payee)
+    return next((row for row in rows if row.mandate == mandate), None)
+
+
+async def read_limits(
+    client: AsyncClient, spender: Signer, account: AccountRow, payees: Iterable[Payee]
+) -> list[LimitRow]:
+    """Returns the limits that apply when a SPEND key pays these providers from an account."""
+    subjects = {
+        LimitOf.key(spender.public_key).subject,
+        LimitOf.account(account.account).subject,
+        LimitOf.principal(account.owner).subject,
+        *(LimitOf.payee(account.account, each.account).subject for each in payees),
+    }
+    rows = await client.limits(signer=spender, deadline_s=limits.PROBE_DEADLINE_S)
+    return [row for row in rows if row.unit == account.unit and row.subject in subjects]

@@ -2,7 +2,9 @@
 
 - **A rate card** applies to everybody. The SDK caches it, so a new card needs no restart.
 - **A quote** is for one customer. The gateway signs it from a route's prices, once a week and
-  whenever they change. Quotes need no notice period, so they apply at once.
+  whenever they change. Quotes need no notice period, so they apply at once. A customer can have
+  only 64, so a long price list is also published as rate cards, which take over once they are in
+  effect.
 
 Servers report finer meters than most price lists have. A meter without a price of its own costs
 what the nearest coarser one costs (`Pricing.fit`), so no count is free and none is refused.
@@ -10,33 +12,38 @@ what the nearest coarser one costs (`Pricing.fit`), so no count is free and none
 
 import hmac
 import time
-from collections.abc import Mapping
-from dataclasses import dataclass, field
-from typing import Final
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field, replace
+from typing import Final, NamedTuple
 
 from tallystick import (
     AsyncClient,
+    CardId,
     CardTerms,
     ListedCard,
     Meter,
     NameId,
     NameKind,
     Overrun,
+    Price,
     PrincipalId,
     Quote,
     QuoteLine,
+    RecordRefused,
     ServedUsage,
     Signer,
     TimestampNs,
     UnitId,
+    Unpriced,
     Usage,
     make_quote,
 )
 from tallystick.environment import Environment
+from tallystick.prices.errors import UnpricedReason
 from tallystick.prices.meters import SAME_AS
 from tallystick_gateway import limits
 from tallystick_gateway.errors import ConfigurationError
-from tallystick_gateway.settings import FREE, Route
+from tallystick_gateway.settings import FREE
 
 FULL_PRICE: Final = 10_000  # discounts are in basis points
 _MILLION: Final = 1_000_000
@@ -54,6 +61,8 @@ _COSTLY_INPUT: Final = (
     Meter.INPUT_IMAGE,
 )
 _ANY: Final = NameId(bytes(16))
+_NO_CARD: Final = CardId(bytes(16))
+_CLOCK_MARGIN_NS: Final = int(limits.CLOCK_MARGIN_S) * 1_000_000_000
 
 # Prices per million tokens, in minor units, by model and meter.
 _PriceTable = dict[str, dict[Meter, int]]
@@ -122,14 +131,13 @@ class Pricing:
         )
         return max(1, *costs)
 
-    def per_million(self) -> dict[Meter, int]:
-        """Returns each meter's price per million tokens, in minor units, ignoring long-context
-        prices.
-        """
+    def per_million(self, prompt_tokens: int = 1) -> dict[Meter, int]:
+        """Returns each meter's price per million tokens, in minor units, for a prompt's length."""
         names = {name: meter for meter, name in self.meters.items()}
         found: Mapping[NameId, int | None] = {}
         if self.card is not None:
-            _, served = self.bill(Usage(dict.fromkeys(self.meters, 1)), time.time_ns())
+            counts = dict.fromkeys(self.meters, 1) | {Meter.INPUT: prompt_tokens}
+            _, served = self.bill(Usage(counts), time.time_ns())
             found = self.card.prices(self.terms.model, served, time.time_ns())
         elif self.quote is not None:
             lines = self.quote.signed.lines
@@ -156,51 +164,112 @@ def discounted(price: int, discount: int) -> int:
     return max(1, (price * (FULL_PRICE - discount) + FULL_PRICE // 2) // FULL_PRICE)
 
 
+class RateCards:
+    """Finds the published prices of one provider in the gateway's unit."""
+
+    def __init__(self, client: AsyncClient, provider: PrincipalId, unit: UnitId) -> None:
+        self._client = client
+        self._provider = provider
+        self._unit = unit
+        self._latest: dict[str, Pricing] = {}
+        self._unpriced: dict[str, tuple[float, Unpriced]] = {}
+
+    async def pricing(self, model: str) -> Pricing:
+        """Returns the prices that are in effect for a model.
+
+        Raises:
+            Unpriced: There are none.
+        """
+        if (known := self._unpriced.get(model)) and time.monotonic() < known[0]:
+            raise known[1].with_traceback(None)
+        try:
+            return self._pricing(await self._client.cards.current(self._provider, model), model)
+        except Unpriced as error:
+            self._unpriced[model] = time.monotonic() + limits.UNPRICED_CACHE_S, error
+            raise
+
+    async def pricing_at(self, model: str, at_ns: TimestampNs) -> Pricing:
+        """Like `pricing`, but at a log time, and without the cache."""
+        listing = await self._client.cards.compare(
+            models=[model], providers=[self._provider], at_ns=at_ns
+        )
+        cards = [each.card for each in listing.offers if each.card.row.is_effective(at_ns)]
+        return self._pricing(max(cards, key=lambda x: x.row.effective_from_ns, default=None), model)
+
+    def _pricing(self, card: ListedCard | None, model: str) -> Pricing:
+        if card is None or card.row.unit != self._unit:
+            raise Unpriced(self._provider.hex(), model, "a request", UnpricedReason.NO_CARD)
+        if model not in self._latest or self._latest[model].terms.card != card.row.card:
+            self._latest[model] = by_card(card, model)
+        return self._latest[model]
+
+
+class RoutePrices(NamedTuple):
+    """A route's `prices`, with the model's name on the ledger."""
+
+    model: str
+    prices: tuple[tuple[str, str], ...]
+
+    @classmethod
+    def of(cls, model: str, prices: Mapping[str, str] | None) -> "RoutePrices | None":
+        return None if prices is None else cls(model, tuple(prices.items()))
+
+
 class Quotes:
-    """Signs quotes for the models whose prices are set in the gateway's settings rather than on a
-    rate card.
+    """Signs one provider's quotes, for models whose prices are in routes rather than on a rate
+    card.
 
     Several routes share a quote, so that a customer can use all models of a long price list.
+    `count` is how many quotes that takes. `has_cards` is None until `use_cards` has finished.
     """
 
     def __init__(self, client: AsyncClient, signer: Signer, unit: UnitId, symbol: str) -> None:
         """Creates the quote signer. `signer` is the provider's PRICE or OWNER key, and `symbol` is
         the unit's symbol.
         """
+        self.count = 0
+        self.has_cards: bool | None = None
         self._client = client
         self._signer = signer
         self._unit = unit
         self._symbol = symbol
         self._names: dict[tuple[NameKind, str], NameId] = {}
-        self._tables: dict[str, tuple[str, _PriceTable]] = {}
-        self._cache: dict[tuple[PrincipalId, str, int, bool, int], Pricing] = {}
+        self._tables: dict[RoutePrices, _PriceTable] = {}
+        self._cards: dict[RoutePrices, ListedCard | Pricing] = {}
+        self._cache: dict[tuple[PrincipalId, RoutePrices, int, bool, int], Pricing] = {}
 
-    def __contains__(self, route: str) -> bool:
-        return route in self._tables
-
-    async def load(self, routes: Mapping[str, Route], names: list[tuple[NameKind, str]]) -> None:
-        """Replaces all prices with those of `routes`. After an error, the old prices still apply.
-
-        `names` lists the models and meters in the prices.
+    async def load(self, routes: Iterable[RoutePrices]) -> None:
+        """Replaces all prices. After an error, the old prices still apply.
 
         Raises:
             InvalidArgument: A price is not an amount of the unit.
             ConfigurationError: A name is not registered, or the unit has too few decimals.
         """
-        tables: dict[str, tuple[str, _PriceTable]] = {}
+        routes = [*dict.fromkeys(routes)]
+        if routes == [*self._tables]:
+            return
+        tables: dict[RoutePrices, _PriceTable] = {}
         table: _PriceTable = {}
-        for name, route in routes.items():
-            if route.prices is not None:
-                model, prices = route.sold_as or name, self._parse(route.prices)
-                if model in table or sum(map(len, [prices, *table.values()])) > limits.QUOTE_LINES:
-                    table = {}
-                table[model] = prices
-                tables[name] = model, table
-        await self._find_names([each for each in names if each not in self._names])
-        self._tables, self._cache = tables, {}
+        count, names = 1, {(NameKind.MODEL, each.model) for each in routes}
+        for route in routes:
+            prices = self._parse(dict(route.prices))
+            names |= {(NameKind.METER, meter.label) for meter in prices}
+            lines = sum(map(len, [prices, *table.values()]))
+            if route.model in table or lines > limits.QUOTE_LINES:
+                table, count = {}, count + 1
+            table[route.model] = prices
+            tables[route] = table
+        await self._find_names(sorted(names - self._names.keys()))
+        self._tables, self._cache, self._cards = tables, {}, {}
+        self.count, self.has_cards = count, None
 
     def pricing(
-        self, route: str, customer: PrincipalId, discount: int = 0, *, is_single: bool = False
+        self,
+        route: RoutePrices,
+        customer: PrincipalId,
+        discount: int = 0,
+        *,
+        is_single: bool = False,
     ) -> Pricing:
         """Returns a model's prices as a quote that only the given customer can use.
 
@@ -210,7 +279,9 @@ class Quotes:
         period = time.time_ns() // _QUOTE_PERIOD_NS
         key = customer, route, discount, is_single, period
         if key not in self._cache:
-            model, table = self._tables[route]
+            model, table = route.model, self._tables.get(route)
+            if table is None:  # a request that was parsed before a reload
+                table = {model: self._parse(dict(route.prices))}
             table = {model: table[model]} if is_single else table
             quote = self._sign(table, customer, discount, period)
             terms = quote.terms(self._names[NameKind.MODEL, model], overrun=Overrun.CAP)
@@ -220,15 +291,78 @@ class Quotes:
             self._cache[key] = Pricing(terms, meters, quote=quote)
         return self._cache[key]
 
-    def list_prices(self, route: str, discount: int = 0) -> dict[Meter, int]:
+    def card_pricing(self, route: RoutePrices) -> Pricing | None:
+        """Returns the same prices by a rate card, if one is in effect."""
+        found = self._cards.get(route)
+        if isinstance(found, ListedCard):
+            if not found.row.is_effective(TimestampNs(time.time_ns() - _CLOCK_MARGIN_NS)):
+                return None
+            model = self._names[NameKind.MODEL, route.model]
+            lines = tuple(each for each in found.lines if each.model == model)
+            found = self._cards[route] = by_card(replace(found, lines=lines), route.model)
+        return found
+
+    def list_prices(self, route: RoutePrices, discount: int = 0) -> dict[Meter, int]:
         """Returns a model's prices per million tokens without signing a quote. A price of 0 means
         free.
         """
-        model, table = self._tables[route]
+        table = self._tables.get(route)
+        prices = self._parse(dict(route.prices)) if table is None else table[route.model]
         return {
             meter: 0 if price == _NEARLY_FREE else discounted(price, discount)
-            for meter, price in table[model].items()
+            for meter, price in prices.items()
         }
+
+    async def use_cards(self, published: list[CardId], *, is_needed: bool, publishes: bool) -> None:
+        """Finds the rate cards with exactly the current prices, if they are needed.
+
+        With `publishes`, missing cards are published. They replace those in `published`, which is
+        updated.
+        """
+        tables, cards, signer = self._tables, self._client.cards, self._signer
+        found: dict[RoutePrices, ListedCard | Pricing] = {}
+        parts = self._card_lines() if is_needed else []
+        try:
+            for index, part in enumerate(parts):
+                lines = [line for each in part.values() for line in each]
+                row = await cards.find(self._unit, lines, signer=signer)
+                if row is None and not publishes:
+                    return
+                card = row.card if row else await self._publish(lines, published[index : index + 1])
+                if publishes:
+                    published[index : index + 1] = [card]
+                if listed := await cards.read(card):
+                    found |= dict.fromkeys(part, listed)
+            while publishes and len(published) > len(parts):
+                await cards.end(published.pop(), signer=signer)
+        except RecordRefused:
+            self.has_cards = False  # a refusal is a record, so it is not repeated
+            raise
+        if tables is self._tables:
+            self._cards, self.has_cards = found, bool(found)
+
+    async def _publish(self, lines: list[Price], replaced: list[CardId]) -> CardId:
+        cards = self._client.cards
+        rows = await cards.get(replaced) if replaced else []
+        old = next((row.card for row in rows if row and not row.superseded_from_ns), _NO_CARD)
+        return (await cards.publish(self._unit, lines, supersedes=old, signer=self._signer)).id
+
+    def _card_lines(self) -> list[dict[RoutePrices, list[Price]]]:
+        """Splits the prices into rate cards. A model's second set of prices stays with quotes."""
+        parts: list[dict[RoutePrices, list[Price]]] = []
+        size = limits.CARD_LINES
+        for route in reversed({each.model: each for each in reversed(self._tables)}.values()):
+            model = self._names[NameKind.MODEL, route.model]
+            lines = [
+                Price(_NO_CARD, model, self._names[NameKind.METER, meter.label], price)
+                for meter, price in self._tables[route][route.model].items()
+            ]
+            size += len(lines)
+            if size > limits.CARD_LINES:
+                parts.append({})
+                size = len(lines)
+            parts[-1][route] = lines
+        return parts
 
     def _sign(self, table: _PriceTable, customer: PrincipalId, discount: int, period: int) -> Quote:
         lines = [

@@ -13,6 +13,9 @@ matter how it ends.
 | the client disconnects before any output | the prompt, if the request reached the server |
 | it disconnects later | the final usage if that arrives in time, else what was delivered |
 | the usage outgrows a hold that cannot grow | the hold at most; the response is cut off |
+
+A relay is one attempt. If its server fails before the first token, the client has seen nothing of
+it, and the application can try the next upstream.
 """
 
 import asyncio
@@ -40,7 +43,9 @@ from tallystick_gateway.errors import (
 from tallystick_gateway.http.responder import Responder
 from tallystick_gateway.json_codec import Json, dumps
 from tallystick_gateway.paid_call import PaidCall
-from tallystick_gateway.service import Caller, Service
+from tallystick_gateway.routing.plan import Plan
+from tallystick_gateway.routing.preferences import PROVIDER_HEADER
+from tallystick_gateway.service import Service
 from tallystick_gateway.upstream import NETWORK_ERRORS, Attempt, Upstreams, read_all
 
 _LOG: Final = logging.getLogger("tallystick.gateway")
@@ -54,13 +59,17 @@ class Relay:
         service: Service,
         upstreams: Upstreams,
         call: PaidCall,
-        caller: Caller,
+        plan: Plan,
         responder: Responder,
+        previous: "Relay | None" = None,
     ) -> None:
+        """Creates the relay for the plan's current upstream. `previous` is the failed attempt."""
         self._service = service
         self._upstreams = upstreams
         self._call = call
-        self._caller = caller
+        self._plan = plan
+        self._caller = plan.caller
+        self._upstream = plan.upstream
         self._responder = responder
         self._request = call.request
         self._tracker = call.tracker
@@ -72,7 +81,10 @@ class Relay:
         self._error: ApiError | None = None
         self._has_delivered = self._has_left = self._is_cut = self._is_unrecorded = False
         self._loop = asyncio.get_running_loop()
-        self._read_at = self._written_at = self._loop.time()
+        self._started_at = self._read_at = self._loop.time()
+        self._written_at: float = self._read_at if previous is None else previous._written_at  # noqa: SLF001
+        self._may_fall_back = plan.may_fall_back
+        self._has_first_token = False
         self._deadline: asyncio.Timeout | None = None  # set while the upstream is being read
         self._timer: asyncio.TimerHandle | None = None
         self._keep_alive: asyncio.Task[None] | None = None
@@ -96,17 +108,24 @@ class Relay:
             self._error = self._error or error
             self._stop_reading(0)
 
-    async def run(self, on_abandoned: Callable[[], None]) -> None:
+    async def run(self, on_abandoned: Callable[[], None]) -> bool:
         """Relays the response, and settles the hold.
 
         Calls `on_abandoned` if a disconnect before any output cancels the upstream request.
+
+        Returns:
+            False if the attempt failed and another upstream may be tried. Then nothing was sent:
+            call `send_failure` if there is no further attempt.
         """
-        self._responder.headers["x-tallystick-hold"] = self._call.hold.id.hex()
         if self._caller.payment is not None:
             self._responder.headers["payment-response"] = self._caller.payment.response
+        if not self._may_fall_back:
+            self._commit()
         self._watch()
+        self._upstream.health.running += 1
         try:
             await self._read()
+            self._judge_upstream()
             if self._response is not None and not self._reader.is_done:
                 self._response.close()
             used = await self._usage(on_abandoned)
@@ -114,12 +133,52 @@ class Relay:
             log_bug(error)
             self._error, used = refusals.internal_error(), self._call.hold.recorded
         try:
-            await self._finish(used, await self._call.settle(used))
+            charge = await self._call.settle(used)
+            has_failed = isinstance(self._error, UpstreamError) and not self._error.is_about_request
+            if has_failed and self._may_fall_back and used is None and not self._has_left:
+                return False
+            await self._finish(used, charge)
+            return True
         finally:
+            self._upstream.health.running -= 1
             if self._timer is not None:
                 self._timer.cancel()
             if self._response is not None:
                 self._response.close()  # its end has usually arrived, so it returns to the pool
+
+    async def send_failure(self) -> None:
+        await self._finish(None, Charge())
+
+    def _commit(self) -> None:
+        """Makes this attempt the last one, and names it in the response's headers."""
+        self._may_fall_back = False
+        self._plan.commit()
+        self._responder.headers["x-tallystick-hold"] = self._request.id
+        self._responder.headers[PROVIDER_HEADER] = self._upstream.provider.name
+
+    def _note_first_token(self) -> None:
+        self._has_first_token = True
+        self._commit()
+        self._upstream.health.measured(self._loop.time() - self._started_at)
+        if self._plan.conversation:
+            self._service.state.note_conversation(self._plan.conversation, self._upstream.id)
+
+    def _judge_upstream(self) -> None:
+        """Updates the upstream's health. A refusal, a disconnect or a failure of the gateway says
+        nothing about it.
+        """
+        health, error, outcome = self._upstream.health, self._error, ""
+        if self._reader.is_complete:
+            outcome = "served"
+            health.succeeded()
+            if not self._has_first_token:  # as with embeddings
+                health.measured(self._loop.time() - self._started_at)
+        elif isinstance(error, UpstreamError) and not self._has_left:
+            outcome = "refused" if error.is_refusal or error.is_about_request else "failed"
+            if outcome == "failed":
+                health.failed(self._caller.customer)
+        if outcome:
+            self._service.metrics.attempts.labels(self._upstream.provider.name, outcome).inc()
 
     async def _read(self) -> None:
         """Reads the model server's response until it ends or is stopped, and records any error."""
@@ -197,20 +256,29 @@ class Relay:
             self._read_at = self._loop.time()
 
     async def _deliver(self, events: bytes) -> None:
+        if not self._has_first_token and self._tracker.has_output:
+            self._note_first_token()
         if not self._request.is_stream or self._has_left:
             return
         if self._tracker.has_output and (events or not self._has_delivered):
             self._call.record()
             self._has_delivered = True
-        elif not self._responder.has_started and len(self._preamble) < limits.MAX_PREAMBLE_BYTES:
+        elif self._holds_back and len(self._preamble) < limits.MAX_PREAMBLE_BYTES:
             self._preamble += events
             return
         elif not events:
             return
+        elif self._may_fall_back:
+            self._commit()
         await self._write(events)
 
+    @property
+    def _holds_back(self) -> bool:
+        return self._may_fall_back or not self._responder.has_started
+
     async def _write(self, events: bytes, *, is_last: bool = False) -> None:
-        events, self._preamble = self._preamble + events, b""
+        if not self._may_fall_back:  # else it is a keep-alive, which belongs to no attempt
+            events, self._preamble = self._preamble + events, b""
         self._written_at = self._loop.time()
         await self._responder.write(events, is_last=is_last)
 
@@ -234,6 +302,7 @@ class Relay:
         """Sends the end of the response, or the error."""
         if self._has_left:
             return
+        self._commit()
         reader, responder, error = self._reader, self._responder, self._error
         summary = self._summary(used, charge)
         if not responder.has_started:
@@ -263,6 +332,7 @@ class Relay:
         cost = self._service.format_amount(charge.amount)
         details: Json = {"hold": self._call.hold.id.hex(), "cost": cost}
         details["receipt"] = None if charge.receipt is None else charge.receipt.sequence
+        details["provider"] = self._upstream.provider.name
         if used is not None and used.is_estimate:
             details["estimated"] = True
         return Summary(Usage({}) if used is None else used.usage, cost.partition(" ")[0], details)
@@ -297,6 +367,12 @@ class Relay:
             self.abort(UpstreamError(504, "upstream_timeout", message))
         elif now >= due[1]:
             self.abort(ApiError(503, "hold_expired", "The call's hold could not be renewed."))
+        if self._may_fall_back and self._request.streams_upstream and not self._has_left:
+            timeout_s = self._request.route.first_token_timeout_s
+            due.append(self._started_at + timeout_s)
+            if now >= due[-1]:
+                message = f"The model server sent no token for {timeout_s:g} s."
+                self.abort(UpstreamError(504, "upstream_timeout", message))
         if self._request.is_stream and not self._has_left:
             if now >= self._written_at + limits.KEEP_ALIVE_S:
                 self._written_at = now

@@ -2,80 +2,95 @@
 
 import asyncio
 from dataclasses import dataclass
-from decimal import Decimal
+from typing import Final
 
 from tallystick import AsyncClient, Meter
 from tallystick.errors import TallystickError
 from tallystick_gateway import limits
 from tallystick_gateway.apis.base import model_not_found
 from tallystick_gateway.json_codec import Json
-from tallystick_gateway.service import Caller, Service
+from tallystick_gateway.routing.catalog import Upstream
+from tallystick_gateway.routing.plan import Caller
+from tallystick_gateway.service import Service
 from tallystick_gateway.upstream import Upstreams
+
+_MAIN: Final = (Meter.INPUT, Meter.OUTPUT)
+_MODEL: Final = {
+    "object": "model",
+    "created": 0,
+    "owned_by": "tallystick",
+    "type": "model",
+    "created_at": "1970-01-01T00:00:00Z",
+}
 
 
 @dataclass(frozen=True, slots=True)
-class ModelInfo:
-    """A model as one caller sees it. Prices are per million tokens, in minor units."""
+class Offer:
+    """An upstream as one caller sees it. Prices are per million tokens, in minor units."""
 
-    name: str
-    max_output: int
+    upstream: Upstream
     context_length: int | None
     prices: dict[Meter, int] | None
 
 
 async def models(
     service: Service, upstreams: Upstreams, caller: Caller, name: str
-) -> list[ModelInfo]:
-    """Returns the model with the given name, or all models if the name is empty.
+) -> dict[str, list[Offer]]:
+    """Returns the offers that a caller can use, cheapest first, for one model or for all.
 
     Raises:
         ApiError: There is no such model.
     """
-    routes = service.settings.routes
-    if name and name not in routes:
+    usable = [
+        each
+        for each in service.catalog.upstreams
+        if name in {"", each.model} and each.provider.is_selling
+        if caller.may_call(each.model) and caller.may_reach(each)
+    ]
+    if name and not usable:
         raise model_not_found(name)
-    routes = {name: routes[name]} if name else routes
-    servers = await upstreams.check(each for each in routes.values() if not each.context_length)
-    prices = await service.list_prices(routes, caller)
-    found = []
-    for model, route in routes.items():
-        length = route.context_length
+    servers = await upstreams.check(each.route for each in usable if not each.route.context_length)
+    found: dict[str, list[Offer]] = {}
+    for each in usable:
+        route, length = each.route, each.route.context_length
         if length is None:
             reported = servers[route.upstream].context_lengths
-            length = reported.get(route.model or model, reported.get(""))
-        found.append(ModelInfo(model, route.max_output, length, prices.get(model)))
+            length = reported.get(route.model or each.model, reported.get(""))
+        offer = Offer(each, length, await service.list_prices(each, caller))
+        found.setdefault(each.model, []).append(offer)
+    for offers in found.values():
+        offers.sort(key=lambda x: (not x.prices, sum((x.prices or {}).get(m, 0) for m in _MAIN)))
     return found
 
 
-def model_list(service: Service, found: list[ModelInfo], *, is_single: bool) -> Json:
-    """Returns a model list that has the fields of both OpenAI's format and Anthropic's."""
-    data = [
-        {
-            "id": model.name,
-            "object": "model",
-            "created": 0,
-            "owned_by": "tallystick",
-            "type": "model",
-            "display_name": model.name,
-            "created_at": "1970-01-01T00:00:00Z",
-            "context_length": model.context_length,
-            "max_output_tokens": model.max_output,
-            "pricing": model.prices and _pricing(service, model.prices),
-        }
-        for model in found
-    ]
+def model_list(service: Service, found: dict[str, list[Offer]], *, is_single: bool) -> Json:
+    """Returns a model list that has the fields of both OpenAI's format and Anthropic's. A model's
+    own limits and prices are those of its cheapest provider.
+    """
+    data = []
+    for name, offers in found.items():
+        terms = [_terms(service, offer) for offer in offers]
+        providers = [
+            {"name": upstream.provider.name, "region": upstream.region, **each}
+            for upstream, each in zip((x.upstream for x in offers), terms, strict=True)
+        ]
+        data.append(
+            {"id": name, **_MODEL, "display_name": name, **terms[0], "providers": providers}
+        )
     if is_single:
         return data[0]
-    page = {"has_more": False, "first_id": found[0].name, "last_id": found[-1].name}
+    names = [*found] or [""]
+    page = {"has_more": False, "first_id": names[0], "last_id": names[-1]}
     return {"object": "list", "data": data, **page}
 
 
-def _pricing(service: Service, prices: dict[Meter, int]) -> Json:
-    amounts = {
-        meter.label: f"{Decimal(service.format_amount(price).partition(' ')[0]):f}"
-        for meter, price in prices.items()
-    }
-    return {"unit": service.settings.unit, "per_tokens": 1_000_000, **amounts}
+def _terms(service: Service, offer: Offer) -> Json:
+    pricing: Json | None = None
+    if offer.prices:
+        amounts = {meter.label: service.decimal(price) for meter, price in offer.prices.items()}
+        pricing = {"unit": service.settings.unit, "per_tokens": 1_000_000, **amounts}
+    most = offer.upstream.route.max_output
+    return {"context_length": offer.context_length, "max_output_tokens": most, "pricing": pricing}
 
 
 async def health(
@@ -84,13 +99,14 @@ async def health(
     """Returns the HTTP status and body for `/health`. The endpoint is public, so the body names no
     model or server.
     """
-    servers = await upstreams.check(service.settings.routes.values())
+    servers = await upstreams.check(each.route for each in service.catalog.upstreams)
     down = sum(not server.is_up for server in servers.values())
     body = {
         "ledger": "away" if service.holds.is_unreachable else "ok",
         "journal": "ok" if service.holds.journal.is_writable() else "full",
+        "database": "away" if service.state.is_unreachable else "ok",
         "load": "overloaded" if is_overloaded else "ok",
-        "upstreams": "down" if down == len(servers) else "degraded" if down else "ok",
+        "upstreams": "down" if 0 < down == len(servers) else "degraded" if down else "ok",
     }
     return 200 if {*body.values()} <= {"ok", "degraded"} else 503, body
 

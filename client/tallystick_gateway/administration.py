@@ -1,0 +1,248 @@
+"""What a seller does to a gateway's customers, API keys and providers. The commands and the admin
+API both use this module.
+"""
+
+import asyncio
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import asdict, dataclass, replace
+from typing import Final
+
+from sqlalchemy import select
+
+from tallystick import (
+    AccessDenied,
+    AccountId,
+    AsyncClient,
+    InvalidArgument,
+    KeyFile,
+    KeyRow,
+    LimitOf,
+    Scope,
+    Signer,
+    SigningKey,
+    UnknownKey,
+)
+from tallystick.environment import MACHINE
+from tallystick.statements.commission import fee_rate
+from tallystick.texts.amounts import format_amount, parse_amount
+from tallystick_gateway.api_keys import ApiKey, ApiKeys, Restrictions
+from tallystick_gateway.billing.payer import Payer
+from tallystick_gateway.billing.pricing import FULL_PRICE
+from tallystick_gateway.errors import ConfigurationError, NameTaken
+from tallystick_gateway.json_codec import Json
+from tallystick_gateway.providers import Member, Members, ProviderFile
+from tallystick_gateway.settings import Settings, commission_rate
+from tallystick_gateway.store.schema import API_KEYS, CUSTOMERS
+
+_READS_AT_ONCE: Final = 20
+
+
+@dataclass(frozen=True, slots=True)
+class NewCustomer:
+    """A customer that was just added. The gateway keeps neither `owner` nor `api_key`."""
+
+    owner: KeyFile
+    account: AccountId
+    api_key: str = ""
+
+
+class Administration:
+    """Changes a gateway's customers and providers. `client` signs with the gateway's own key."""
+
+    def __init__(self, client: AsyncClient, keys: ApiKeys, settings: Settings) -> None:
+        self._client = client
+        self._keys = keys
+        self._settings = settings
+
+    async def add_customer(
+        self,
+        name: str,
+        registrar: Signer,
+        daily_limit: int,
+        *,
+        zone: str = "UTC",
+        restrictions: Restrictions | None = None,
+        hand_over: Callable[[NewCustomer], None] = lambda _: None,
+    ) -> NewCustomer:
+        """Registers a customer with an account, a daily limit and an API key of the same name.
+
+        `registrar` is a REGISTER or OPERATE key. `hand_over` is called before the API key is
+        stored. After an error, call this again: nobody knows the empty account that is left.
+        """
+        client, unit = self._client, self._settings.unit
+        await asyncio.to_thread(self._require_free, name)
+        key, spender = (SigningKey(MACHINE.random_bytes(32)) for _ in range(2))
+        owner = Signer(key, (await client.principals.register(key, signer=registrar)).id, name)
+        account = (await client.accounts.open(unit, signer=owner)).id
+        await client.keys.add(spender, Scope.SPEND, signer=owner)
+        of_key = LimitOf.key(spender.public_key)
+        await client.limits.set(of_key, unit, daily_limit, zone=zone, signer=owner)
+        customer = NewCustomer(KeyFile(key, owner.principal, name), account)
+        hand_over(customer)
+        payer = Payer(account, owner.principal, Signer(spender, owner.principal, name))
+        secret = await asyncio.to_thread(self._keys.make, name, payer, restrictions)
+        return replace(customer, api_key=secret)
+
+    async def customers(self, after: str = "", size: int | None = None) -> list[Json]:
+        """Returns the customers whose accounts follow `after`. A balance is None unless the gateway
+        has a SPEND key that can read it.
+        """
+
+        def read() -> tuple[list[Json], dict[str, Payer]]:
+            query = (
+                select(CUSTOMERS).where(CUSTOMERS.c.account > after).order_by(CUSTOMERS.c.account)
+            )
+            with self._keys.database.connect() as connection:
+                rows = [dict(row) for row in connection.execute(query.limit(size)).mappings()]
+            in_page = API_KEYS.c.account.between(after, rows[-1]["account"] if rows else after)
+            found = self._keys.find(in_page, API_KEYS.c.spend_key != "")
+            return rows, {key.account: payer for key, payer in found}
+
+        async def add_balance(row: Json) -> None:
+            row |= {"available": None, "held": None, "unit": self._settings.unit}
+            payer = payers.get(row["account"])
+            async with turns:
+                with suppress(AccessDenied):  # the customer has revoked that key
+                    if payer and (
+                        x := await client.accounts.get(payer.account, signer=payer.signer)
+                    ):
+                        row["available"], row["held"] = map(
+                            self._decimal, (x.available, x.debits_pending)
+                        )
+
+        client, turns = self._client, asyncio.Semaphore(_READS_AT_ONCE)
+        rows, payers = await asyncio.to_thread(read)
+        await asyncio.gather(*map(add_balance, rows))
+        return rows
+
+    async def revoke(self, name: str) -> ApiKey:
+        """Revokes an API key, and its SPEND key unless another API key has that too."""
+        key, spender = await asyncio.to_thread(revoke_key, self._keys, name)
+        if spender is not None:
+            with suppress(UnknownKey):  # it is revoked already
+                await self._client.keys.revoke(spender.public_key, signer=spender)
+        return key
+
+    async def add_provider(self, file: ProviderFile) -> None:
+        """Checks a provider's file against the ledger, and adds the provider.
+
+        Raises:
+            ConfigurationError: The hub could not charge for its calls, or not collect its
+                commission.
+        """
+        own = await self._client.accounts.get(self._settings.account)
+        if own is None or file.name == self._settings.name:
+            raise NameTaken(f"The name {file.name} belongs to the gateway's own provider.")
+        for seed, scope in ((file.meter_key, Scope.METER), (file.price_key, Scope.PRICE)):
+            if seed and await self._scope_of(file.signer(seed)) is not scope:
+                raise _refused(
+                    file, f"its {scope.name.lower()}_key is no valid {scope.name} key of it"
+                )
+        signer = file.signer(file.meter_key)
+        row = await self._client.accounts.get(file.account_id, signer=signer)
+        if row is None or row.owner != signer.principal or row.account == own.account:
+            raise _refused(file, "its account is not its own")
+        if row.unit != own.unit:
+            raise _refused(file, f"its account is not in {self._settings.unit}")
+        rate, fee_card = commission_rate(self._settings.commission or "0"), file.fee_card_id
+        card = fee_card and await self._client.cards.read(fee_card)
+        is_ours = card and (card.row.owner, card.row.unit) == (own.owner, own.unit)
+        if (fee_rate(card) if card and is_ours else 0) != rate or (fee_card and not rate):
+            percent = format_amount(rate, "%", 4)
+            raise _refused(file, f"it has not agreed to this hub's commission of {percent}")
+        await asyncio.to_thread(Members(self._keys.database).add, file)
+
+    async def providers(self) -> list[Json]:
+        members = await asyncio.to_thread(Members(self._keys.database).all)
+        return [self._describe(each) for each in members]
+
+    def _describe(self, member: Member) -> Json:
+        file, totals = member.file, member.totals
+        amounts = {
+            "routed": totals.routed,
+            "collected": totals.collected,
+            "arrears": member.arrears,
+        }
+        state = "suspended" if member.is_suspended else "active"
+        return {
+            **file.model_dump(include={"name", "principal", "account", "region"}),
+            "state": "removed" if member.is_removed else state,
+            "upstreams": {model: route.upstream for model, route in file.routes.items()},
+            "unit": self._settings.unit,
+            **{name: self._decimal(amount) for name, amount in amounts.items()},
+        }
+
+    async def _scope_of(self, signer: Signer) -> Scope | None:
+        try:
+            (row,) = await self._client.rows.get(KeyRow, [signer.public_key], signer=signer)
+        except AccessDenied:
+            return None
+        return row.scope if row is not None and row.principal == signer.principal else None
+
+    def _require_free(self, name: str) -> None:
+        self._keys.require_free(name)
+        with self._keys.database.connect() as connection:
+            if connection.execute(select(CUSTOMERS).where(CUSTOMERS.c.name == name)).first():
+                raise NameTaken(f"Customer {name} already exists.")
+
+    def _decimal(self, amount: int) -> str:
+        return self._client.write_amount(amount, self._settings.unit).partition(" ")[0]
+
+
+def describe_key(key: ApiKey) -> Json:
+    return {**asdict(key), "hash": None}
+
+
+def copy_key(keys: ApiKeys, name: str, original: str, restrictions: Restrictions) -> str:
+    """Creates an API key that pays like another, and so shares its limit. It has that key's
+    discount, and its restrictions unless they are passed. Returns its secret.
+    """
+    key = keys.get(original)
+    if key.revoked_at:
+        raise ConfigurationError(f"The API key {original} is revoked.")
+    own = {each: getattr(key, each) for each in Restrictions.model_fields}
+    own |= restrictions.model_dump(exclude_unset=True)
+    return keys.make(name, keys.payer_of(original), Restrictions(**own), key.discount)
+
+
+def revoke_key(keys: ApiKeys, name: str) -> tuple[ApiKey, Signer | None]:
+    """Revokes an API key. Returns it, and its SPEND key if that should now be revoked too."""
+    key = keys.revoke(name)
+    return key, None if keys.is_spend_key_used(key) else keys.signer(key)
+
+
+def set_discount(keys: ApiKeys, settings: Settings, name: str, percent: str) -> int:
+    """Gives an API key a discount, and returns it in basis points.
+
+    Raises:
+        InvalidArgument: It is invalid, or a rate card prices a model that the key can call.
+    """
+    discount = parse_amount(percent.replace("%", ""), {"%": 2}, unit="%").steps
+    if discount >= FULL_PRICE:
+        raise InvalidArgument(
+            f"Invalid discount: {percent}.", advice="Expected a percentage below 100."
+        )
+    key = keys.get(name)
+    sold = [(model, route, route.provider or settings.name) for model, route in settings.upstreams]
+    for file in (each.file for each in Members(keys.database).all() if not each.is_removed):
+        sold += [(model, route, file.name) for model, route in file.routes.items()]
+    for model, route, provider in sold if discount else ():
+        is_allowed = model in (key.models or [model]) and provider in (key.providers or [provider])
+        if is_allowed and route.prices is None:
+            whose = "your rate card" if provider == settings.name else f"{provider}'s rate card"
+            raise InvalidArgument(
+                f"Cannot give a discount: {model} is priced by {whose}, which is the same for all "
+                "customers.",
+                advice="Set `prices` on the model's route, or limit the key to other models or "
+                "providers: see docs/guides/gateway.md.",
+            )
+    keys.set_discount(name, discount)
+    return discount
+
+
+def _refused(file: ProviderFile, reason: str) -> ConfigurationError:
+    return ConfigurationError(
+        f"Cannot add the provider {file.name}: {reason}.",
+        advice="Ask it to run `tallystick gateway join` again.",
+    )

@@ -1,0 +1,1 @@
+"""The subcommands of `tallystick gateway`, by subject."""

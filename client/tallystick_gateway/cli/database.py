@@ -1,0 +1,52 @@
+"""The commands for a gateway's database."""
+
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from tallystick.cli.support.formatting import counted
+from tallystick.cli.support.options import JsonOption
+from tallystick.cli.support.output import Report
+from tallystick_gateway.cli.shared import DIRECTORY, Directory, keys_in
+from tallystick_gateway.store import maintenance
+from tallystick_gateway.store.database import Database
+
+app = typer.Typer()
+
+
+@app.command()
+def backup(
+    file: Annotated[Path, typer.Argument(help="The file to write.")],
+    directory: Directory = DIRECTORY,
+    as_json: JsonOption = False,
+) -> None:
+    """Back up the API keys, customers and providers. The gateway may be running."""
+    maintenance.back_up(keys_in(directory).database, file)
+    headline = f"Wrote {file}. A restore also needs the database's secret: keep that elsewhere."
+    Report({"file": str(file)}, headline).print(as_json=as_json)
+
+
+@app.command()
+def restore(
+    file: Annotated[
+        Path, typer.Argument(help="A backup, or the gateway.db to move to PostgreSQL.")
+    ],
+    directory: Directory = DIRECTORY,
+    as_json: JsonOption = False,
+) -> None:
+    """Restore a backup into an empty database."""
+    maintenance.restore(Database(directory), file)
+    headline = f"Restored {file}. Revoke or rotate again the keys that you changed since."
+    Report({"file": str(file)}, headline).print(as_json=as_json)
+
+
+@app.command()
+def rotate_secret(directory: Directory = DIRECTORY, as_json: JsonOption = False) -> None:
+    """Encrypt the database with TALLYSTICK_GATEWAY_SECRET. The previous secret must be in
+    TALLYSTICK_GATEWAY_OLD_SECRET, or in the file `secret`.
+    """
+    count = maintenance.rotate_secret(keys_in(directory).database)
+    Report({"rows": count}, f"Encrypted {counted(count, 'row')} with the new secret.").print(
+        as_json=as_json
+    )

@@ -1,0 +1,251 @@
+"""The commands for a gateway's API keys."""
+
+from collections.abc import Callable
+from pathlib import Path
+from typing import Annotated, Final
+
+import typer
+
+from tallystick import (
+    AccountId,
+    Client,
+    ConfigurationError,
+    InvalidArgument,
+    LimitOf,
+    LimitWindow,
+    MandateId,
+    ZoneRow,
+)
+from tallystick.cli.support.amounts import AmountCommand
+from tallystick.cli.support.formatting import counted, moment
+from tallystick.cli.support.options import AmountArgument, AmountOptions, JsonOption, Options
+from tallystick.cli.support.output import Report, Table
+from tallystick.texts.address_book import load_book
+from tallystick.texts.amounts import format_amount
+from tallystick.texts.hexadecimal import digits_of
+from tallystick_gateway import administration, setup
+from tallystick_gateway.api_keys import ApiKey
+from tallystick_gateway.cli import shared
+from tallystick_gateway.cli.shared import DIRECTORY, KEEP_IT, NS_PER_S, Directory, keys_in
+from tallystick_gateway.settings import Settings
+
+app = typer.Typer()
+_Name = Annotated[str, typer.Argument(help="The API key's name.")]
+_UTC: Final = "UTC"
+
+
+@app.command()
+def new_key(
+    options: Options,
+    name: _Name,
+    account: Annotated[str, typer.Option(help="The customer's account, by name or id.")] = "",
+    daily: Annotated[str, typer.Option(help="Its daily limit, such as '5 USD'.")] = "",
+    zone: Annotated[str, typer.Option(help="The time zone of the daily limit.")] = _UTC,
+    mandate: Annotated[
+        list[str] | None, typer.Option(help="Spend under this mandate instead; one per provider.")
+    ] = None,
+    customer: Annotated[str, typer.Option(help="With --mandate: who gave it.")] = "",
+    like: Annotated[str, typer.Option(help="Pay like this API key, and share its limit.")] = "",
+    models: shared.Models = None,
+    providers: shared.Providers = None,
+    regions: shared.Regions = None,
+    expires: shared.Expires = None,
+    rate_limit: shared.RateLimit = None,
+    directory: Directory = DIRECTORY,
+) -> None:
+    """Create an API key. With --account, requires the customer's OWNER key. With --mandate,
+    requires the provider's.
+    """
+    if sum(map(bool, (account, mandate, like))) != 1 or bool(customer) != bool(mandate):
+        raise InvalidArgument("An API key needs --account, or --mandate and --customer, or --like.")
+    if daily and not account:
+        raise InvalidArgument("--daily requires --account. A mandate has its own caps.")
+    restrictions = shared.restrictions_of(models, providers, regions, expires, rate_limit)
+    api_keys = keys_in(directory)
+    if like:
+        secret = administration.copy_key(api_keys, name, like, restrictions)
+        options.report({"name": name, "api_key": secret}, KEEP_IT, [("API key", secret)])
+        return
+    with options.session(sends=True, owner=account or None) as opened:
+        client = opened.client
+        if mandate:
+            first, *more = (MandateId(bytes.fromhex(digits_of(each))) for each in mandate)
+            secret = setup.issue_mandated_key(
+                client,
+                directory,
+                name,
+                first,
+                customer=opened.book.principal(customer),
+                provider=client.signer,
+                more_mandates=more,
+                restrictions=restrictions,
+            )
+        else:
+            payer = opened.book.account(account)
+            limit = opened.amount([daily], payer).steps if daily else None
+            row = client.accounts.get(payer)
+            if row is None or row.owner != client.principal:
+                raise InvalidArgument(
+                    f"The signing key does not own the account {account}.",
+                    advice="Sign with the customer's OWNER key (-k), or use --mandate.",
+                )
+            secret = setup.issue_api_key(
+                client,
+                directory,
+                name,
+                payer,
+                owner=client.signer,
+                daily_limit=limit,
+                zone=zone,
+                restrictions=restrictions,
+            )
+    options.report({"name": name, "api_key": secret}, KEEP_IT, [("API key", secret)])
+
+
+@app.command()
+def rotate(name: _Name, directory: Directory = DIRECTORY, as_json: JsonOption = False) -> None:
+    """Replace an API key's secret, so that the old secret stops working. The key keeps its limit
+    and discount.
+    """
+    secret = keys_in(directory).rotate(name)
+    Report({"name": name, "api_key": secret}, KEEP_IT, [("API key", secret)]).print(as_json=as_json)
+
+
+@app.command()
+def restrict(
+    name: _Name,
+    models: shared.Models = None,
+    providers: shared.Providers = None,
+    regions: shared.Regions = None,
+    expires: shared.Expires = None,
+    rate_limit: shared.RateLimit = None,
+    directory: Directory = DIRECTORY,
+    as_json: JsonOption = False,
+) -> None:
+    """Change what an API key may do. An empty list lifts that restriction."""
+    restrictions = shared.restrictions_of(models, providers, regions, expires, rate_limit)
+    key = keys_in(directory).restrict(name, restrictions)
+    fields = [("restrictions", _restrictions(key))]
+    Report(administration.describe_key(key), f"Changed {name}.", fields).print(as_json=as_json)
+
+
+@app.command()
+def keys(directory: Directory = DIRECTORY, as_json: JsonOption = False) -> None:
+    """List the API keys."""
+    found, name_of = keys_in(directory).all(), _account_names(directory)
+    rows = [
+        (
+            each.name,
+            name_of(AccountId(bytes.fromhex(each.account))),
+            "SPEND key" if each.spend_key else "mandate",
+            f"{format_amount(each.discount, '', 2)} %" if each.discount else "-",
+            moment(each.made_at * NS_PER_S),
+            moment(each.revoked_at * NS_PER_S) if each.revoked_at else "-",
+            _restrictions(each),
+        )
+        for each in found
+    ]
+    Report(
+        {"api_keys": [*map(administration.describe_key, found)]},
+        f"{counted(len(found), 'API key')}.",
+        table=Table(
+            ("name", "account", "pays by", "discount>", "created", "revoked", "restrictions"), rows
+        ),
+    ).print(as_json=as_json)
+
+
+@app.command(cls=AmountCommand)
+def limit(
+    options: AmountOptions,
+    name: _Name,
+    amount: AmountArgument,
+    zone: Annotated[
+        str, typer.Option(help="The time zone of its days. Default: the current one.")
+    ] = "",
+    directory: Directory = DIRECTORY,
+) -> None:
+    """Set an API key's daily spending limit. Requires the customer's OWNER key."""
+    api_keys = keys_in(directory)
+    key = api_keys.get(name)
+    spender = api_keys.signer(key)
+    if spender is None:
+        raise InvalidArgument(
+            f"Cannot set a limit on API key {name}: it pays through a mandate, which has its own "
+            "caps.",
+            advice="Ask the customer for a new mandate.",
+        )
+    with options.session(sends=True, owner=key.account) as opened:
+        account = AccountId(bytes.fromhex(key.account))
+        steps = opened.amount(amount, account).steps
+        unit = opened.unit_of(account)
+        if unit is None:
+            raise InvalidArgument(
+                "Cannot determine the account's unit.", advice="Pass the customer's key with -k."
+            )
+        of_key = LimitOf.key(spender.public_key)
+        zone = zone or _zone_of(opened.client, of_key)
+        receipt = opened.client.limits.set(of_key, unit, steps, zone=zone)
+        written = opened.written(steps, unit)
+    options.signed(receipt, f"{name} may spend {written} a day.", amount=str(steps))
+
+
+@app.command()
+def discount(
+    name: _Name,
+    percent: Annotated[str, typer.Argument(help="Such as 20; 0 ends the discount.")],
+    directory: Directory = DIRECTORY,
+    as_json: JsonOption = False,
+) -> None:
+    """Give an API key a discount in percent, from its next call on."""
+    steps = administration.set_discount(keys_in(directory), Settings.load(directory), name, percent)
+    Report(
+        {"name": name, "discount": str(steps)},
+        f"{name} has {format_amount(steps, '', 2)} % off."
+        if steps
+        else f"{name} pays full prices.",
+    ).print(as_json=as_json)
+
+
+@app.command()
+def revoke(options: Options, name: _Name, directory: Directory = DIRECTORY) -> None:
+    """Revoke an API key and the SPEND key that pays for its calls. The API key stops working within
+    a second.
+    """
+    _, spender = administration.revoke_key(keys_in(directory), name)
+    if spender is not None:
+        with options.session(sends=True) as opened:
+            opened.client.keys.revoke(spender.public_key, signer=spender)
+    options.report({"name": name}, f"{name} is revoked.")
+
+
+def _restrictions(key: ApiKey) -> str:
+    parts = [
+        *(
+            f"{x} {','.join(getattr(key, x))}"
+            for x in ("models", "providers", "regions")
+            if getattr(key, x)
+        ),
+        *([f"{key.rate_limit} calls per minute"] if key.rate_limit else []),
+        *([f"until {moment(key.expires_at * NS_PER_S)}"] if key.expires_at else []),
+    ]
+    return "; ".join(parts) or "-"
+
+
+def _account_names(directory: Path) -> Callable[[AccountId], str]:
+    """Returns the names of accounts in the gateway's address book, or else their ids."""
+    try:
+        profile = Settings.load(directory).profile
+        if profile is not None:
+            return load_book(profile if profile.is_dir() else profile.parent).account_name
+    except ConfigurationError:
+        pass
+    return lambda account: account.hex()
+
+
+def _zone_of(client: Client, of_key: LimitOf) -> str:
+    """Returns the time zone of a key's daily limit."""
+    for row in client.limits():
+        if (row.subject, row.window) == (of_key.subject, LimitWindow.DAY) and any(row.zone):
+            (zone,) = client.rows.get(ZoneRow, [row.zone])
+            return _UTC if zone is None else zone.name
+    return _UTC

@@ -1,0 +1,198 @@
+"""The admin API, for a seller's backend. It is off unless the environment has its token."""
+
+import asyncio
+import hmac
+import re
+from collections.abc import Awaitable, Callable
+from typing import Final, TypeVar
+
+from tallystick import InvalidArgument, RecordRefused, Refused, TallystickError
+from tallystick.profile import load_signer
+from tallystick.texts.settings_files import Section, checked
+from tallystick_gateway import refusals
+from tallystick_gateway.administration import Administration, copy_key, describe_key, set_discount
+from tallystick_gateway.api_keys import Restrictions, hash_of
+from tallystick_gateway.errors import (
+    ApiError,
+    ConfigurationError,
+    DatabaseUnavailable,
+    NameTaken,
+    NotFound,
+    invalid_request,
+)
+from tallystick_gateway.http.exchange import Exchange
+from tallystick_gateway.json_codec import Json, JsonLimits, dumps, parse_request
+from tallystick_gateway.providers import Members, ProviderFile
+from tallystick_gateway.service import Service
+from tallystick_gateway.settings import Name
+from tallystick_gateway.store.encryption import from_environment
+
+TOKEN_VARIABLE: Final = "TALLYSTICK_GATEWAY_ADMIN_TOKEN"  # noqa: S105 - its name
+_PATH: Final = re.compile(r"/admin/v1/([a-z]+)(?:/([\w.-]{1,64}))?(/[a-z]+)?", re.ASCII)
+_S = TypeVar("_S", bound=Section)
+_Endpoint = Callable[[Exchange, str], Awaitable[Json]]
+
+
+class _NewCustomer(Restrictions):
+    name: Name
+    daily_limit: str
+    zone: str = "UTC"
+
+
+class _NewKey(Restrictions):
+    name: Name
+    like: Name
+
+
+class _KeyChange(Restrictions):
+    discount: str | None = None
+
+
+class AdminApi:
+    def __init__(self, service: Service) -> None:
+        """Raises ConfigurationError if the token is too short."""
+        token = from_environment(TOKEN_VARIABLE)
+        self.is_enabled = bool(token)
+        self._token_hash = hash_of(token)
+        self._service = service
+        self._keys = service.state.keys
+        self._endpoints: dict[str, _Endpoint] = {
+            "GET customers": self._list_customers,
+            "POST customers": self._add_customer,
+            "GET keys": self._list_keys,
+            "POST keys": self._add_key,
+            "GET keys/NAME": self._get_key,
+            "PATCH keys/NAME": self._change_key,
+            "DELETE keys/NAME": self._revoke_key,
+            "POST keys/NAME/rotate": self._rotate_key,
+            "GET providers": self._list_providers,
+            "POST providers": self._add_provider,
+            "DELETE providers/NAME": self._remove_provider,
+        }
+
+    async def handle(self, exchange: Exchange) -> None:
+        scheme, _, token = exchange.headers.get("authorization", "").partition(" ")
+        is_valid = hmac.compare_digest(hash_of(token.strip()), self._token_hash)
+        if not (self.is_enabled and is_valid and scheme.lower() == "bearer"):
+            raise ApiError(401, "invalid_admin_token", "This admin token is not valid.")
+        path = _PATH.fullmatch(exchange.scope["path"])
+        kind, name, action = path.groups("") if path else ("", "", "")
+        endpoint = self._endpoints.get(
+            f"{exchange.scope['method']} {kind}{name and '/NAME'}{action}"
+        )
+        if endpoint is None:
+            known = ", ".join(each.replace(" ", " /admin/v1/") for each in self._endpoints)
+            raise ApiError(404, "unknown_url", f"Unknown method or path. Expected {known}.")
+        exchange.responder.headers["cache-control"] = "no-store"
+        try:
+            with exchange.keep_open():
+                body = await endpoint(exchange, name)
+        except (ApiError, DatabaseUnavailable):
+            raise
+        except TallystickError as error:
+            raise _api_error(error) from None
+        await exchange.responder.json(200, dumps(body))
+
+    @property
+    def _administration(self) -> Administration:
+        return Administration(self._service.holds.client, self._keys, self._service.settings)
+
+    async def _body(self, exchange: Exchange, kind: type[_S]) -> _S:
+        data = await exchange.body(self._service.settings.max_body_bytes)
+        return checked(kind, parse_request(data, JsonLimits()), "Invalid request")
+
+    async def _list_customers(self, exchange: Exchange, _: str) -> Json:
+        size = exchange.number("limit", 100, 1_000)
+        return _page(await self._administration.customers(_cursor(exchange), size), "account", size)
+
+    async def _add_customer(self, exchange: Exchange, _: str) -> Json:
+        given, settings = await self._body(exchange, _NewCustomer), self._service.settings
+        if settings.register_key is None:
+            raise ConfigurationError(
+                "Adding customers needs register_key in the gateway's settings."
+            )
+        try:
+            daily_limit = self._service.read_amount(given.daily_limit)
+        except InvalidArgument as error:
+            raise invalid_request("daily_limit", f"Invalid daily_limit: {error.message}") from None
+        customer = await self._administration.add_customer(
+            given.name,
+            load_signer(settings.file(settings.register_key), self._service.holds.client.genesis),
+            daily_limit,
+            zone=given.zone,
+            restrictions=_restrictions(given),
+        )
+        principal = customer.owner.signer().principal
+        ids = {"name": given.name, "principal": principal.hex(), "account": customer.account.hex()}
+        return ids | {"api_key": customer.api_key, "owner_key_file": customer.owner.encode()}
+
+    async def _list_keys(self, exchange: Exchange, _: str) -> Json:
+        size = exchange.number("limit", 100, 1_000)
+        keys = await asyncio.to_thread(self._keys.page, _cursor(exchange), size)
+        return _page([*map(describe_key, keys)], "name", size)
+
+    async def _add_key(self, exchange: Exchange, _: str) -> Json:
+        given = await self._body(exchange, _NewKey)
+        arguments = self._keys, given.name, given.like, _restrictions(given)
+        return {"name": given.name, "api_key": await asyncio.to_thread(copy_key, *arguments)}
+
+    async def _get_key(self, _: Exchange, name: str) -> Json:
+        return describe_key(await asyncio.to_thread(self._keys.get, name))
+
+    async def _change_key(self, exchange: Exchange, name: str) -> Json:
+        given, settings = await self._body(exchange, _KeyChange), self._service.settings
+        if given.discount is not None:
+            await asyncio.to_thread(set_discount, self._keys, settings, name, given.discount)
+        return describe_key(
+            await asyncio.to_thread(self._keys.restrict, name, _restrictions(given))
+        )
+
+    async def _revoke_key(self, _: Exchange, name: str) -> Json:
+        return describe_key(await self._administration.revoke(name))
+
+    async def _rotate_key(self, _: Exchange, name: str) -> Json:
+        return {"name": name, "api_key": await asyncio.to_thread(self._keys.rotate, name)}
+
+    async def _list_providers(self, _: Exchange, __: str) -> Json:
+        return {"object": "list", "data": await self._administration.providers()}
+
+    async def _add_provider(self, exchange: Exchange, _: str) -> Json:
+        file = await self._body(exchange, ProviderFile)
+        await self._administration.add_provider(file)
+        return {"name": file.name, "account": file.account}
+
+    async def _remove_provider(self, _: Exchange, name: str) -> Json:
+        await asyncio.to_thread(Members(self._keys.database).remove, name)
+        return {"name": name}
+
+
+def _restrictions(given: Restrictions) -> Restrictions:
+    names = {*Restrictions.model_fields}
+    return Restrictions(**given.model_dump(include=names, exclude_unset=True))
+
+
+def _cursor(exchange: Exchange) -> str:
+    cursor = exchange.query("cursor")
+    if not cursor.isprintable():
+        raise invalid_request("cursor", "Invalid cursor. Expected the last page's next_cursor.")
+    return cursor
+
+
+def _page(items: list[Json], key: str, size: int) -> Json:
+    cursor = items[-1][key] if len(items) == size else None
+    return {"object": "list", "data": items, "has_more": bool(cursor), "next_cursor": cursor}
+
+
+def _api_error(error: TallystickError) -> ApiError:
+    for kind, status, code in (
+        (NotFound, 404, "not_found"),
+        (NameTaken, 409, "name_taken"),
+        (ConfigurationError, 400, "invalid_value"),
+        (InvalidArgument, 400, "invalid_value"),
+        (RecordRefused, 400, "refused_by_ledger"),
+    ):
+        if isinstance(error, kind):
+            return ApiError(status, code, error.message)
+    if isinstance(error, Refused) and not error.retryable:
+        return ApiError(400, "refused_by_ledger", error.message)
+    return refusals.ledger_unreachable()

@@ -1,0 +1,86 @@
+"""One HTTP request, with the means to answer it."""
+
+import asyncio
+import re
+from contextlib import AbstractContextManager, nullcontext
+from typing import TYPE_CHECKING
+
+from starlette.datastructures import Headers, QueryParams
+from starlette.types import Receive, Scope
+
+from tallystick_gateway import limits
+from tallystick_gateway.errors import ApiError, invalid_request
+from tallystick_gateway.http.connection_limits import CONNECTION
+from tallystick_gateway.http.responder import Responder
+
+if TYPE_CHECKING:
+    from tallystick_gateway.http.relay import Relay
+
+
+class Disconnected(Exception):  # noqa: N818 - not an error of the gateway
+    """The client disconnected before sending its whole request."""
+
+
+class Exchange:
+    def __init__(self, scope: Scope, receive: Receive, responder: Responder) -> None:
+        self.scope = scope
+        self.headers = Headers(scope=scope)
+        self.receive = receive
+        self.responder = responder
+        self.relay: Relay | None = None
+        self.has_left = False
+
+    def query(self, name: str) -> str:
+        return QueryParams(self.scope["query_string"]).get(name, "")
+
+    def number(self, name: str, default: int, most: int) -> int:
+        """Returns a positive integer from the query string.
+
+        Raises:
+            ApiError: It is something else, or above `most`.
+        """
+        text = self.query(name)
+        if text and not (re.fullmatch("[0-9]{1,20}", text) and 0 < int(text) <= most):
+            raise invalid_request(name, f"Invalid {name}. Expected a number from 1 to {most}.")
+        return int(text or default)
+
+    def keep_open(self) -> AbstractContextManager[None]:
+        """Returns a context manager that exempts the connection from the limits on idle
+        connections.
+        """
+        connection = self.scope.get("state", {}).get(CONNECTION)
+        return nullcontext() if connection is None else connection.busy()
+
+    async def body(self, limit: int) -> bytes:
+        """Reads the request body, up to `limit` bytes.
+
+        Raises:
+            ApiError: It is too large, or too slow.
+            Disconnected: The client left.
+        """
+        parts, size = [], 0
+        is_too_large = int(self.headers.get("content-length", 0)) > limit
+        try:
+            async with asyncio.timeout(limits.CLIENT_TIMEOUT_S):
+                while not is_too_large:
+                    message = await self.receive()
+                    if message["type"] == "http.disconnect":
+                        raise Disconnected
+                    parts.append(message.get("body", b""))
+                    size += len(parts[-1])
+                    is_too_large = size > limit
+                    if not is_too_large and not message.get("more_body"):
+                        return b"".join(parts)
+        except TimeoutError:
+            raise ApiError(408, "request_timeout", "The request did not arrive in time.") from None
+        raise ApiError(413, "request_too_large", f"The request body exceeds {limit:,} bytes.")
+
+    async def watch(self) -> None:
+        """Waits until the HTTP exchange ends or the client disconnects, and then notifies the
+        call's `relay`.
+        """
+        while (await self.receive())["type"] != "http.disconnect":
+            pass
+        self.has_left = True
+        if self.relay is not None:
+            self.relay.client_left()

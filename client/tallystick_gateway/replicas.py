@@ -1,0 +1,102 @@
+"""Gives a gateway's settings and keys to its replicas, through their shared database.
+
+The gateway that `init` created publishes them, encrypted, whenever they change. A replica starts in
+an empty directory with only the database's URL and secret, and writes them there. Journals are
+never shared.
+"""
+
+import os
+import tempfile
+from base64 import b64decode, b64encode
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Final
+
+from tallystick.profile import FILE_NAME as PROFILE_FILE
+from tallystick.profile import find_profile, load_profile, members_path, write_profile
+from tallystick.texts.address_book import UnitEntry, load_book
+from tallystick.texts.text_files import replacing
+from tallystick_gateway.errors import ConfigurationError
+from tallystick_gateway.settings import FILE_NAME, Settings, as_toml
+from tallystick_gateway.store.database import URL_VARIABLE, Database
+
+_DOCUMENT: Final = "settings"
+_MARKER: Final = "replica"
+_KEY_FILES: Final = {"key": "meter.key", "price_key": "price.key", "register_key": "register.key"}
+
+
+def is_replica(directory: Path) -> bool:
+    return (directory / _MARKER).exists()
+
+
+def prepare(directory: Path) -> None:
+    """Makes a directory without settings a replica, if the environment names a database.
+
+    Raises:
+        ConfigurationError: The database has no settings, or its secret is missing.
+        DatabaseUnavailable: It does not answer.
+    """
+    if os.environ.get(URL_VARIABLE) and not (directory / FILE_NAME).exists():
+        database = Database(directory)
+        try:
+            fetch(database)
+        finally:
+            database.close()
+
+
+def publish(database: Database, settings: Settings) -> None:
+    """Stores the settings, the keys that they name, and the public parts of the profile."""
+    with tempfile.TemporaryDirectory() as name:
+        folder, profile = Path(name), find_profile(settings.profile)
+        units = load_book(Path() if profile is None else profile.parent).units
+        copy_profile(settings.profile, folder, units)
+        files = {x.name: x.read_bytes() for x in folder.iterdir() if not x.name.startswith(".")}
+    changes: dict[str, object] = {"profile": settings.directory.resolve(), "database": None}
+    for setting, file in _KEY_FILES.items():
+        if (path := getattr(settings, setting)) and settings.file(path).exists():
+            files[file], changes[setting] = settings.file(path).read_bytes(), Path(file)
+    files[FILE_NAME] = as_toml(
+        settings.model_copy(update=changes)
+    ).encode()  # last: it marks the end
+    database.write_document(_DOCUMENT, {x: b64encode(data).decode() for x, data in files.items()})
+
+
+def fetch(database: Database) -> None:
+    """Writes the published files that have changed into the database's directory."""
+    files, directory = database.read_document(_DOCUMENT), database.directory
+    if files is None:
+        raise ConfigurationError(
+            f"No gateway found in {directory}, and the database has no settings for a replica.",
+            advice="Start the gateway that `tallystick gateway init` created first.",
+        )
+    directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+    (directory / _MARKER).touch()
+    for name, content in files.items():
+        path, data = directory / Path(name).name, b64decode(content)
+        # The client keeps its own members file up to date.
+        if not path.exists() or (path.read_bytes() != data and not name.startswith("members")):
+            with replacing(path, mode=0o600) as temporary:
+                temporary.write_bytes(data)
+
+
+def copy_profile(source: Path | None, directory: Path, units: Mapping[str, UnitEntry]) -> None:
+    """Writes a profile's public parts, and these units, into a directory."""
+    profile, file = load_profile(source), find_profile(source)
+    genesis, authorities = profile.read_genesis(), profile.trusted()
+    if genesis is None:
+        raise ConfigurationError(
+            "A standalone gateway or one with replicas requires the genesis file.",
+            advice="Add `genesis` to the profile.",
+        )
+    directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+    (directory / "genesis.bin").write_bytes(genesis.encode())
+    if authorities is not None:
+        (directory / "ca.pem").write_bytes(authorities)
+    members = members_path(file, genesis)
+    if members is not None and members.exists():
+        (directory / members.name).write_bytes(members.read_bytes())
+    book = load_book(directory)
+    book.units |= units
+    book.save()
+    ca = None if authorities is None else "ca.pem"
+    write_profile(directory / PROFILE_FILE, endpoints=profile.endpoints, ca=ca)

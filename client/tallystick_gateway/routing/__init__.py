@@ -1,0 +1,1 @@
+"""Chooses the provider and the model server for each call."""

@@ -1,0 +1,233 @@
+"""Decides which upstreams may serve one request, and in which order to try them.
+
+Upstreams that the API key or the request excludes are never tried. The others are ordered by:
+
+1. health: those that are unhealthy, or have just failed this customer, come last;
+2. the providers that the request lists in `provider.order`;
+3. the upstream that served this conversation while its prompt cache is warm;
+4. whether they can generate as many tokens as the request asks for;
+5. the model's `order`: this request's price, the latency, or a priority;
+6. the number of running calls.
+"""
+
+import hashlib
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
+
+from tallystick import PrincipalId, X402Payment
+from tallystick_gateway import limits, refusals
+from tallystick_gateway.api_keys import ApiKey
+from tallystick_gateway.apis.base import Api, Request, generated_text
+from tallystick_gateway.billing.payer import Payer
+from tallystick_gateway.errors import ApiError
+from tallystick_gateway.json_codec import Json, objects_in
+from tallystick_gateway.routing.catalog import Catalog, Upstream
+from tallystick_gateway.routing.preferences import FIELD, read_preferences
+from tallystick_gateway.settings import Route
+
+
+@dataclass(frozen=True, slots=True)
+class Caller:
+    """The sender of a request to the gateway.
+
+    Attributes:
+        name: The API key's name. All x402 callers share the empty name, and so one set of limits.
+        principal: Whose prices apply; `ANONYMOUS` for those of the published rate card.
+        payer: Who pays for the API key; None for x402.
+        key: The API key; None for x402.
+        payment: The x402 payment, if the request has one.
+    """
+
+    name: str
+    principal: PrincipalId
+    payer: Payer | None = None
+    key: ApiKey | None = None
+    payment: X402Payment | None = None
+
+    @property
+    def customer(self) -> PrincipalId:
+        return self.principal if self.payment is None else self.payment.principal
+
+    def may_call(self, model: str) -> bool:
+        return self.key is None or not self.key.models or model in self.key.models
+
+    def may_reach(self, upstream: Upstream) -> bool:
+        """Whether the API key's providers, regions and mandates allow an upstream."""
+        key, payer = self.key, self.payer
+        return (
+            key is None
+            or payer is None
+            or (
+                (not key.providers or upstream.provider.name in key.providers)
+                and (not key.regions or upstream.region in key.regions)
+                and bool(payer.signer or payer.mandate_to(upstream.provider.payee))
+            )
+        )
+
+    def has_price_at(self, upstream: Upstream) -> bool:
+        """Whether the caller's discount, if it has one, can apply. A rate card has none."""
+        return upstream.prices is not None or not (self.payer and self.payer.discount)
+
+
+class Plan:
+    """The upstreams that are left to try for one request.
+
+    Attributes:
+        caller: Who sent the request.
+        preferences: What the request says about providers.
+        candidates: The upstreams that have not been tried.
+        upstream: The one that is being tried.
+        request: The request as it is sent to that upstream.
+        first: The first upstream that was tried, with the prompt and output tokens of its hold.
+        attempts: How many holds were placed.
+        conversation: Identifies the conversation if there is a choice of upstreams; else empty.
+        is_continued: Whether the conversation can have had earlier calls.
+    """
+
+    upstream: Upstream
+    request: Request
+
+    def __init__(
+        self,
+        catalog: Catalog,
+        api: Api,
+        given: Json,
+        headers: Mapping[str, str],
+        caller: Caller,
+        read_price: Callable[[str], int],
+        *,
+        is_own_only: bool = False,
+    ) -> None:
+        """Validates a request. `is_own_only` leaves out all providers that have joined.
+
+        Raises:
+            ApiError: The request is invalid, or no upstream may serve it.
+        """
+        name = given.get("model")
+        model = catalog.models.get(name) if type(name) is str else None
+        if model is None:
+            api.parse(given, {})  # raises the error for this kind of value
+            raise refusals.internal_error()
+        if not caller.may_call(str(name)):
+            raise refusals.forbidden("model_not_allowed", "This API key may not call this model.")
+        # A route can forward the field instead, to an upstream that is itself a router.
+        is_forwarded = any(FIELD in each.route.fields for each in model.upstreams[:1] if _own(each))
+        wishes = None if is_forwarded else given.pop(FIELD, None)
+        self.preferences = read_preferences(wishes, headers, read_price)
+        self.caller, self.attempts = caller, 0
+        self.first: tuple[Upstream, int, int] | None = None
+        self._api, self._given, self._order = api, given, self.preferences.sort or model.order
+        self._headers = api.forwarded_headers(headers)
+        self.candidates = self._allowed([x for x in model.upstreams if _own(x) or not is_own_only])
+        self._parse_first()
+        self.conversation, self.is_continued = "", False
+        if len(model.upstreams) > 1:
+            self.conversation, self.is_continued = _conversation(caller, given)
+
+    @property
+    def may_fall_back(self) -> bool:
+        """Whether another attempt is allowed if this one fails before its first token."""
+        is_bound = self.caller.payer is None or not self.preferences.allows_fallbacks
+        return bool(self.candidates) and self.attempts < limits.MAX_ATTEMPTS and not is_bound
+
+    def rank(self, costs: Mapping[Upstream, int], warm: str | None) -> None:
+        """Orders the candidates, and drops those without a cost. `warm` is an `Upstream.id`."""
+        order, customer = self._order, self.caller.customer
+
+        def position(upstream: Upstream) -> tuple[float, ...]:
+            health, name = upstream.health, upstream.provider.name
+            merit = 0 if isinstance(order, str) else _index(order, name)
+            return (
+                health.is_unhealthy or health.has_failed(customer),
+                _index(self.preferences.order, name),
+                upstream.id != warm,
+                upstream.route.max_output < self.request.asked_cap,
+                health.latency_s if order == "latency" else merit,
+                *(() if order == "priority" else (costs[upstream], health.running)),
+            )
+
+        self.candidates = sorted((x for x in self.candidates if x in costs), key=position)
+
+    def take(self) -> Request:
+        """Moves on to the next candidate, and returns the request for it.
+
+        Raises:
+            ApiError: That upstream does not accept the request.
+        """
+        upstream = self.candidates.pop(0)
+        if upstream is not self.upstream or self.request.id:
+            self.request = self._parse(upstream)
+        self.upstream = upstream
+        return self.request
+
+    def commit(self) -> None:
+        """Gives up the other candidates, and the memory that they need."""
+        self.candidates, self._given = [], {}
+
+    def _allowed(self, upstreams: list[Upstream]) -> list[Upstream]:
+        caller, wishes = self.caller, self.preferences
+        if not upstreams:
+            raise refusals.no_provider()
+        if not (found := [each for each in upstreams if caller.may_reach(each)]):
+            message = "No provider of this model is within this API key's providers, regions and"
+            raise refusals.forbidden("provider_not_allowed", f"{message} mandates.")
+        if not (found := [x for x in found if wishes.allow(x.provider.name, x.region)]):
+            raise refusals.no_match("provider", "has the requested name and region")
+        if not (found := [each for each in found if caller.has_price_at(each)]):
+            message = "This API key's discount cannot apply, because a rate card prices this model."
+            raise refusals.forbidden("discount_not_applicable", f"{message} Ask the seller.")
+        if not (found := [each for each in found if each.provider.is_selling]):
+            raise refusals.no_provider()
+        return found
+
+    def _parse_first(self) -> None:
+        """Parses the request for the first candidate that accepts it, and drops those before."""
+        errors: dict[object, ApiError] = {}
+        for index, upstream in enumerate(self.candidates):
+            rules = _rules(upstream.route)
+            if rules not in errors and len(errors) < limits.MAX_ATTEMPTS:
+                try:
+                    self.request, self.upstream = self._parse(upstream), upstream
+                except ApiError as error:
+                    errors[rules] = error
+                else:
+                    rest = self.candidates[index:]
+                    self.candidates = [x for x in rest if _rules(x.route) not in errors]
+                    return
+        raise next(iter(errors.values()))
+
+    def _parse(self, upstream: Upstream) -> Request:
+        request = self._api.parse(self._given, {upstream.model: upstream.route})
+        request.headers = self._headers
+        return request
+
+
+def _own(upstream: Upstream) -> bool:
+    return upstream.provider.payee.is_own
+
+
+def _rules(route: Route) -> object:
+    """Returns the settings that decide whether a route accepts a request."""
+    return bool(route.max_output), bool(route.image_tokens), route.fields, route.refused_fields
+
+
+def _index(names: Sequence[str], name: str) -> int:
+    return names.index(name) if name in names else len(names)
+
+
+def _conversation(caller: Caller, given: Json) -> tuple[str, bool]:
+    """Identifies a conversation by its `prompt_cache_key`, or else by the text up to the user's
+    first message. Also returns whether the request can be a later turn.
+    """
+    text, is_continued = given.get("prompt_cache_key"), True
+    if type(text) is not str:
+        turns = given.get("messages", given.get("input"))
+        items = [{"role": "user", "content": turns}] if type(turns) is str else objects_in(turns)
+        roles = [each.get("role") for each in items]
+        if "user" not in roles:
+            return "", False
+        length = roles.index("user") + 1
+        text = generated_text(items[:length])
+        is_continued = any(role != "user" for role in roles[length:])
+    content = f"{caller.customer.hex()} {given['model']} {text}".encode("utf-8", "surrogatepass")
+    return f"conversation {hashlib.sha256(content).hexdigest()[:32]}", is_continued

@@ -1,0 +1,1 @@
+"""The SQL database that all workers and replicas of a gateway share."""

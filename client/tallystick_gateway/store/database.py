@@ -1,0 +1,234 @@
+"""Opens a gateway's database: `gateway.db` in its directory, or PostgreSQL by URL.
+
+Everything here blocks. A running gateway calls it from threads: see `shared_state.py`.
+"""
+
+import json
+import os
+import re
+import weakref
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, Final
+
+from sqlalchemy import URL, Connection, Engine, Table, create_engine, make_url, select
+from sqlalchemy.dialects import postgresql, sqlite
+from sqlalchemy.exc import ArgumentError, DBAPIError, SQLAlchemyError
+
+from tallystick.texts.text_files import locked, read_text, read_toml
+from tallystick_gateway import limits
+from tallystick_gateway.errors import ConfigurationError, DatabaseUnavailable
+from tallystick_gateway.settings import FILE_NAME
+from tallystick_gateway.store import encryption, schema
+from tallystick_gateway.store.encryption import SECRET_VARIABLE, Cipher
+from tallystick_gateway.store.schema import DOCUMENTS, STATE
+
+URL_VARIABLE: Final = "TALLYSTICK_GATEWAY_DATABASE"
+SQLITE_FILE: Final = "gateway.db"
+_MIGRATION_LOCK: Final = 0x74616C6C79  # any number that other programs are unlikely to use
+# Errors of PostgreSQL and SQLite that waiting does not fix.
+_PERMANENT: Final = re.compile(
+    "authentication failed|no password|pg_hba|does not exist|permission denied|invalid"
+    "|not a database|malformed|unable to open|readonly"
+)
+
+
+@dataclass(frozen=True, slots=True)
+class Change:
+    """A transaction that excludes all other changes, with the revision to stamp its rows with."""
+
+    connection: Connection
+    revision: int
+
+
+class Database:
+    """A gateway's database. `is_remote` if gateways on other machines may share it."""
+
+    def __init__(
+        self, directory: Path, url: str | None = None, *, file: Path | None = None
+    ) -> None:
+        """Connects, and migrates the schema if necessary.
+
+        The URL comes from the environment, else from `url`, else from `gateway.toml`. `file` opens
+        that SQLite file instead.
+
+        Raises:
+            ConfigurationError: The URL or the file is invalid, or the schema is newer than this
+                release.
+            DatabaseUnavailable: It does not answer.
+        """
+        url = None if file else os.environ.get(URL_VARIABLE) or url or _configured_url(directory)
+        self.directory = directory
+        self.is_remote = bool(url)
+        self._ciphers: dict[bytes, Cipher] = {}
+        path = file or directory / SQLITE_FILE
+        self._engine = _postgresql(url) if url else _sqlite(path)
+        self._finalizer = weakref.finalize(self, self._engine.dispose)
+        self._is_open = False
+        self._migrate(path)
+        self._is_open = True
+
+    def _migrate(self, path: Path) -> None:
+        with self.connect() as connection:
+            if schema.version_of(connection) == len(schema.MIGRATIONS):
+                return
+            if self.is_remote:
+                connection.exec_driver_sql(f"SELECT pg_advisory_xact_lock({_MIGRATION_LOCK})")
+            else:
+                with locked(path):  # SQLite does not wait for its own lock here
+                    connection.exec_driver_sql("PRAGMA journal_mode = WAL")
+                connection.exec_driver_sql("BEGIN IMMEDIATE")
+            schema.migrate(connection)
+
+    def close(self) -> None:
+        self._finalizer()
+
+    @contextmanager
+    def connect(self) -> Iterator[Connection]:
+        """Runs the `with` body in one transaction.
+
+        Raises:
+            DatabaseUnavailable: The database does not answer, or refuses a statement.
+        """
+        try:
+            with self._engine.begin() as connection:
+                yield connection
+        except SQLAlchemyError as error:
+            cause = error.orig if isinstance(error, DBAPIError) else error
+            reason = str(cause).partition("\n")[0].rstrip(".")
+            is_permanent = _PERMANENT.search(reason)
+            kind = ConfigurationError if is_permanent and not self._is_open else DatabaseUnavailable
+            raise kind(f"Cannot use the gateway's database: {reason}.") from None
+
+    @contextmanager
+    def change(self) -> Iterator[Change]:
+        """Like `connect`, for changes that running gateways must notice."""
+        with self.connect() as connection:
+            increment = STATE.update().values(revision=STATE.c.revision + 1)
+            revision = connection.execute(increment.returning(STATE.c.revision)).scalar_one()
+            yield Change(connection, revision)
+
+    def insert(self, table: Table) -> postgresql.Insert | sqlite.Insert:
+        """Returns an INSERT that supports ON CONFLICT."""
+        return postgresql.insert(table) if self.is_remote else sqlite.insert(table)
+
+    def cipher(self, change: Change) -> Cipher:
+        """Returns the cipher to encrypt with. The first use chooses the database's secret."""
+        check = change.connection.execute(select(STATE.c.secret_check)).scalar_one()
+        if check is None:
+            if self.is_remote and not encryption.from_environment(SECRET_VARIABLE):
+                raise ConfigurationError(
+                    f"A gateway with PostgreSQL needs {SECRET_VARIABLE}, which is not set.",
+                    advice="Create it with `openssl rand -hex 32`, and set it on every machine.",
+                )
+            available = encryption.ciphers(self.directory)
+            check = (available or [encryption.create_secret_file(self.directory)])[0].check
+            change.connection.execute(STATE.update().values(secret_check=check))
+        return self.cipher_for(check)
+
+    def cipher_for(self, check: bytes) -> Cipher:
+        """Returns the cipher of the secret that a `secret_check` identifies.
+
+        Raises:
+            ConfigurationError: This process does not have that secret.
+        """
+        if check not in self._ciphers:
+            self._ciphers |= {each.check: each for each in encryption.ciphers(self.directory)}
+        if check not in self._ciphers:
+            state = "has another value" if os.environ.get(SECRET_VARIABLE) else "is not set"
+            raise ConfigurationError(
+                f"The gateway's database is encrypted, but {SECRET_VARIABLE} {state}.",
+                advice="Set it to the database's secret, or restore the file `secret`.",
+            )
+        return self._ciphers[check]
+
+    def decrypted(self, table: Table, *conditions: Any) -> list[tuple[Any, bytes]]:  # noqa: ANN401
+        """Returns the matching rows as mappings, each with its decrypted `sealed` column.
+
+        One statement reads the rows and the secret's check, so a rotation cannot come between them.
+        """
+        check = select(STATE.c.secret_check).scalar_subquery().label("secret_check")
+        with self.connect() as connection:
+            rows = connection.execute(select(table, check).where(*conditions)).mappings().all()
+        return [(row, self.cipher_for(row["secret_check"]).decrypt(row)) for row in rows]
+
+    def bind(self, account: str) -> None:
+        """Checks that the database belongs to the gateway with this account, and that this process
+        has its secret. An unused database becomes that gateway's.
+        """
+        with self.change() as change:
+            self.cipher(change)
+            known = change.connection.execute(select(STATE.c.account)).scalar_one()
+            if self.is_remote and known not in {None, account}:
+                raise ConfigurationError(
+                    f"The database belongs to another gateway, whose account is {known}.",
+                    advice="Use another database. To add a replica of that gateway, run it in an "
+                    "empty directory.",
+                )
+            change.connection.execute(STATE.update().values(account=account))
+
+    def read_document(self, name: str) -> Any:  # noqa: ANN401 - any JSON
+        """Returns an encrypted JSON document, or None if there is none."""
+        found = self.decrypted(DOCUMENTS, DOCUMENTS.c.name == name)
+        return json.loads(found[0][1]) if found else None
+
+    def write_document(self, name: str, content: object) -> None:
+        with self.change() as change:
+            sealed = self.cipher(change).encrypt(json.dumps(content).encode(), {"name": name})
+            change.connection.execute(DOCUMENTS.delete().where(DOCUMENTS.c.name == name))
+            change.connection.execute(DOCUMENTS.insert().values(name=name, sealed=sealed))
+
+
+def _configured_url(directory: Path) -> str | None:
+    path = directory / FILE_NAME
+    if not path.is_file() or "database" not in read_text(path):  # parsing many routes is slow
+        return None
+    url = read_toml(path).get("database")
+    return None if url is None else str(url)
+
+
+def _sqlite(path: Path) -> Engine:
+    try:
+        path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        # Never open an existing file: closing it would drop this process's SQLite locks.
+        with suppress(FileExistsError):
+            os.close(os.open(path, os.O_CREAT | os.O_EXCL | os.O_WRONLY, 0o600))
+    except OSError as error:
+        raise ConfigurationError(f"Cannot create {path}: {error.strerror}.") from error
+    return create_engine(
+        URL.create("sqlite", database=str(path.absolute())),
+        hide_parameters=True,
+        connect_args={"timeout": limits.DATABASE_LOCK_S},
+    )
+
+
+def _postgresql(text: str) -> Engine:
+    try:
+        url = make_url(text)
+    except (ArgumentError, ValueError):
+        url = None
+    if url is None or url.get_backend_name() not in {"postgresql", "postgres"}:
+        raise ConfigurationError(  # without the value, which can contain a password
+            f"Invalid `database` or {URL_VARIABLE}. Expected postgresql://USER@HOST/NAME.",
+            advice=f"Leave it unset to use SQLite, in the file {SQLITE_FILE}.",
+        )
+    seconds = int(limits.DATABASE_TIMEOUT_S)
+    options = {
+        "connect_timeout": seconds,
+        "tcp_user_timeout": 2_000 * seconds,
+        "keepalives_idle": seconds,
+        "keepalives_interval": 1,
+    }
+    try:
+        return create_engine(
+            url.set(drivername="postgresql+psycopg"),
+            hide_parameters=True,
+            connect_args={name: value for name, value in options.items() if name not in url.query},
+        )
+    except ImportError as error:
+        raise ConfigurationError(
+            "PostgreSQL needs psycopg, which is not installed.",
+            advice="Run: pip install 'psycopg[binary]'",
+        ) from error

@@ -1,0 +1,93 @@
+"""Backs up and restores a gateway's database, and rotates its secret."""
+
+from pathlib import Path
+from typing import Final
+
+from sqlalchemy import Connection, bindparam, select
+
+from tallystick_gateway.errors import ConfigurationError
+from tallystick_gateway.store import encryption
+from tallystick_gateway.store.database import SQLITE_FILE, Database
+from tallystick_gateway.store.encryption import SECRET_FILE, SECRET_VARIABLE, Cipher
+from tallystick_gateway.store.schema import API_KEYS, CUSTOMERS, DOCUMENTS, PROVIDERS, STATE
+
+_ENCRYPTED: Final = (API_KEYS, PROVIDERS, DOCUMENTS)
+_BATCH: Final = 5_000
+
+
+def back_up(database: Database, path: Path) -> None:
+    """Writes a consistent copy to a new SQLite file. Private keys stay encrypted.
+
+    Raises:
+        ConfigurationError: The file exists.
+    """
+    if path.exists():
+        raise ConfigurationError(f"{path} already exists.", advice="Choose another file.")
+    partial = path.with_name(f"{path.name}.partial")
+    partial.unlink(missing_ok=True)
+    copy = Database(database.directory, file=partial)
+    with database.connect() as source, copy.connect() as target:
+        if database.is_remote:
+            source.exec_driver_sql("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ")
+        else:
+            source.exec_driver_sql("BEGIN")
+        _copy(source, target)
+    copy.close()
+    partial.rename(path)
+
+
+def restore(database: Database, path: Path) -> None:
+    """Copies a backup, or a `gateway.db`, into a database without API keys or providers.
+
+    Raises:
+        ConfigurationError: The file is missing or empty, or the database is in use.
+    """
+    if not path.is_file() or not path.stat().st_size:
+        raise ConfigurationError(f"{path} is not a backup of a gateway's database.")
+    copy = Database(database.directory, file=path)
+    with database.change() as change, copy.connect() as source:
+        target = change.connection
+        if any(target.execute(select(each).limit(1)).first() for each in (API_KEYS, PROVIDERS)):
+            raise ConfigurationError(
+                "The gateway's database already has API keys or providers.",
+                advice=f"Restore into a new database, or move {SQLITE_FILE} away first.",
+            )
+        _copy(source, target)
+        # Past both revisions, so that running gateways notice.
+        target.execute(STATE.update().values(revision=STATE.c.revision + change.revision))
+    copy.close()
+
+
+def rotate_secret(database: Database) -> int:
+    """Encrypts all private keys with the environment's secret, in one transaction, and removes the
+    secret file. Returns the number of rows.
+
+    Raises:
+        ConfigurationError: The new secret or the old one is missing.
+    """
+    secret = encryption.from_environment(SECRET_VARIABLE)
+    if not secret:
+        raise ConfigurationError(f"Set {SECRET_VARIABLE} to the new secret.")
+    new, count = Cipher(secret), 0
+    with database.change() as change:
+        old, connection = database.cipher(change), change.connection
+        for table in _ENCRYPTED:
+            (key,) = table.primary_key
+            rows = [
+                {"key": row[key.name], "sealed": new.encrypt(old.decrypt(row), row)}
+                for row in connection.execute(select(table)).mappings()
+            ]
+            if rows:
+                connection.execute(table.update().where(key == bindparam("key")), rows)
+            count += len(rows)
+        connection.execute(STATE.update().values(secret_check=new.check))
+    (database.directory / SECRET_FILE).unlink(missing_ok=True)
+    return count
+
+
+def _copy(source: Connection, target: Connection) -> None:
+    target.execute(STATE.update().values(dict(source.execute(select(STATE)).mappings().one())))
+    for table in (CUSTOMERS, *_ENCRYPTED):
+        target.execute(table.delete())
+        for rows in source.execute(select(table)).mappings().partitions(_BATCH):
+            target.execute(table.insert(), [dict(row) for row in rows])

@@ -1,0 +1,132 @@
+"""The database's tables, and the migrations that create them.
+
+The database holds credentials and derived data, never money. Ids are in hexadecimal, and times in
+seconds since 1970. Each `sealed` column is encrypted: see `encryption.py`.
+"""
+
+from collections.abc import Callable
+from typing import Final
+
+from sqlalchemy import (
+    JSON,
+    BigInteger,
+    Boolean,
+    Column,
+    Connection,
+    Integer,
+    LargeBinary,
+    MetaData,
+    Table,
+    Text,
+    inspect,
+    select,
+)
+
+from tallystick_gateway.errors import ConfigurationError
+
+METADATA: Final = MetaData()
+
+# One row. Each change increments `revision` and stamps its rows with it, so that workers find what
+# changed. The increment locks the row, so changes commit in the order of their revisions.
+STATE: Final = Table(
+    "gateway_state",
+    METADATA,
+    Column("schema_version", Integer, primary_key=True, autoincrement=False),
+    Column("revision", BigInteger, nullable=False),
+    Column("account", Text),
+    Column("secret_check", LargeBinary),
+)
+API_KEYS: Final = Table(
+    "api_keys",
+    METADATA,
+    Column("name", Text, primary_key=True),
+    Column("hash", Text, nullable=False, unique=True),
+    Column("account", Text, nullable=False, index=True),
+    Column("principal", Text, nullable=False),
+    Column("spend_key", Text, nullable=False, index=True),
+    Column("mandate", Text, nullable=False),
+    Column("made_at", BigInteger, nullable=False),
+    Column("revoked_at", BigInteger, nullable=False),
+    Column("discount", Integer, nullable=False),
+    Column("tag", Text, nullable=False),
+    Column("mandates", JSON, nullable=False),
+    Column("expires_at", BigInteger, nullable=False),
+    Column("models", JSON, nullable=False),
+    Column("providers", JSON, nullable=False),
+    Column("regions", JSON, nullable=False),
+    Column("rate_limit", Integer, nullable=False),
+    Column("sealed", LargeBinary, nullable=False),
+    Column("position", BigInteger, nullable=False),
+    Column("revision", BigInteger, nullable=False, index=True),
+)
+CUSTOMERS: Final = Table(
+    "customers",
+    METADATA,
+    Column("account", Text, primary_key=True),
+    Column("principal", Text, nullable=False),
+    Column("name", Text, nullable=False, index=True),
+)
+# `totals` caches the running totals of the commission, which can be derived from the ledger.
+PROVIDERS: Final = Table(
+    "providers",
+    METADATA,
+    Column("account", Text, primary_key=True),
+    Column("name", Text, nullable=False),
+    Column("sealed", LargeBinary, nullable=False),
+    Column("is_removed", Boolean, nullable=False),
+    Column("is_suspended", Boolean, nullable=False),
+    Column("totals", JSON, nullable=False),
+    Column("position", BigInteger, nullable=False),
+    Column("revision", BigInteger, nullable=False),
+)
+DOCUMENTS: Final = Table(
+    "documents",
+    METADATA,
+    Column("name", Text, primary_key=True),
+    Column("sealed", LargeBinary, nullable=False),
+)
+# Short-lived facts: used x402 payments, counters of rate limits, and conversations' providers.
+LEASES: Final = Table(
+    "leases",
+    METADATA,
+    Column("name", Text, primary_key=True),
+    Column("value", Text, nullable=False),
+    Column("count", BigInteger, nullable=False),
+    Column("expires_at", BigInteger, nullable=False, index=True),
+)
+
+
+def _create(connection: Connection) -> None:
+    METADATA.create_all(connection)
+    connection.execute(STATE.insert().values(schema_version=0, revision=0))
+
+
+# A database of version N has had the first N of these. Append to change the schema.
+MIGRATIONS: Final[list[Callable[[Connection], None]]] = [_create]
+
+
+def version_of(connection: Connection) -> int:
+    """Returns a database's schema version; 0 if it is empty.
+
+    Raises:
+        ConfigurationError: A later release has written it.
+    """
+    if not inspect(connection).has_table(STATE.name):
+        return 0
+    version: int = connection.execute(select(STATE.c.schema_version)).scalar_one()
+    if version > len(MIGRATIONS):
+        raise ConfigurationError(
+            f"The gateway's database has schema version {version}, but this release supports only "
+            f"{len(MIGRATIONS)}.",
+            advice="Upgrade Tallystick.",
+        )
+    return version
+
+
+def migrate(connection: Connection) -> None:
+    """Brings a database to the current schema. The caller must hold an exclusive transaction."""
+    version = version_of(connection)
+    # `_create` makes the current tables, so an empty database needs no other step.
+    for step in MIGRATIONS[version:] if version else MIGRATIONS[:1]:
+        step(connection)
+    connection.execute(STATE.update().values(schema_version=len(MIGRATIONS)))
