@@ -1,0 +1,81 @@
+"""Request logs are read as people save them."""
+
+import pytest
+
+from tallystick.statements._request_log import InvalidRequestLog, read_request_log
+
+HOLD = "0123456789abcdef" * 2
+PLAIN, CACHED = "input=100,output=10", "input=20,cache_read=80,output=10"
+
+
+def read(tmp_path, text, encoding="utf-8"):
+    path = tmp_path / "log"
+    path.write_bytes(text.replace("HOLD", HOLD).encode(encoding))
+    return read_request_log(path)
+
+
+@pytest.mark.parametrize(
+    ("text", "usage"),
+    [
+        ('{"request_id": "HOLD", "prompt_tokens": 100, "completion_tokens": 10}', PLAIN),
+        ('\n{"id": "cmpl-HOLD-0", "usage": {"input_tokens": 100, "output_tokens": 10}}\n\n', PLAIN),
+        (
+            (
+                '{"id": "other", "X-Request-Id": "HOLD", "created": 1798740000, "usage": '
+                '{"prompt_tokens": 100, "completion_tokens": 10, "prompt_tokens_details": null, '
+                '"new_field": 3}}'
+            ),
+            PLAIN,
+        ),
+        (
+            (
+                '{"id": "HOLD", "usage": {"input_tokens": 20, "cache_read_input_tokens": 80, '
+                '"output_tokens": 10}}'
+            ),
+            CACHED,
+        ),
+        ("id,input_tokens,cache_read_input_tokens,output_tokens\nHOLD,20,80,10", CACHED),
+        (
+            "Request ID;Prompt Tokens;Cached Tokens;Completion Tokens\r\nHOLD;100;80;10\r\n;;;",
+            CACHED,
+        ),
+        ("id\tusage.prompt_tokens\tusage.completion_tokens\nHOLD\t100.0\t10.0", PLAIN),
+        ('id, usage\nHOLD, "{""prompt_tokens"": 100, ""completion_tokens"": 10}"', PLAIN),
+        ("id,status,prompt_tokens\nHOLD,200,7", "input=7"),
+        ('{"http_x_request_id": "HOLD", "status": "200"}', "None"),
+    ],
+)
+def test_formats(tmp_path, text, usage):
+    for encoding in ("utf-8-sig", "utf-16"):
+        (request,) = read(tmp_path, text, encoding)
+        assert (request.hold.hex(), str(request.usage), request.is_owed) == (HOLD, usage, True)
+        assert bool(request.detailed) == (usage == CACHED)
+
+
+def test_only_probes_and_failures_without_output_are_free(tmp_path):
+    rows = ["HOLD-probe,200,1", "HOLD,429,0", "HOLD,error,0", "HOLD-probe,200,2", "HOLD,499,3"]
+    text = "id,status,output_tokens,input_tokens\n" + "".join(f"{row},5\n" for row in rows)
+    assert [each.is_owed for each in read(tmp_path, text)] == [False, False, False, True, True]
+
+
+@pytest.mark.parametrize(
+    ("text", "line", "reason"),
+    [
+        ('{"id": "a"}\n\n{"id": ', 3, "invalid JSON"),
+        ('[{"id": "a"}]', 1, "one JSON object per line"),
+        ('{"prompt_tokens": 1}', 1, "request_id is missing"),
+        ('{"id": "a", "prompt_tokens": -1}', 1, "prompt_tokens is '-1'"),
+        ('{"id": "a", "prompt_tokens": true}', 1, "prompt_tokens is 'True'"),
+        ('{"id": "a", "completion_tokens": 1}', 1, "prompt_tokens"),
+        ('{"id": "a", "usage": 5}', 1, "usage"),
+        ('{"id": "a", "usage": "{"}', 1, "invalid usage"),
+        ('{"id": "a", "time": "yesterday"}', 1, "Invalid date"),
+        ("INFO server started", 1, "no request_id column"),
+        ("id,prompt_tokens\na,1\nb,1,200", 3, "expected 2 columns"),
+        ('id,prompt_tokens\n"a,1', 2, "invalid CSV"),
+        ("id,prompt_tokens,cached_tokens\na,1,2", 2, "cached"),
+    ],
+)
+def test_errors_name_the_line(tmp_path, text, line, reason):
+    with pytest.raises(InvalidRequestLog, match=f"line {line}: .*{reason}"):
+        read(tmp_path, text)
