@@ -67,6 +67,7 @@ nav:
       - guides/selling.md
       - guides/marketplace.md
       - guides/statements.md
+      - guides/reconcile.md
       - guides/proofs.md
       - guides/cross-ledger.md
       - guides/demo.md

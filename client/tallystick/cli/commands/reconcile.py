@@ -1,0 +1,211 @@
+"""`tallystick reconcile`: compares a provider's request log with its earnings."""
+
+from collections import Counter
+from collections.abc import Sequence
+from decimal import Decimal
+from functools import partial
+from pathlib import Path
+from typing import Annotated, Any, Final
+
+import typer
+
+from tallystick.cli.support.formatting import counted, moment
+from tallystick.cli.support.genesis_file import read_genesis
+from tallystick.cli.support.options import Options
+from tallystick.cli.support.output import Report, Table, steps_of
+from tallystick.cli.support.report_period import ZoneOption, period_of
+from tallystick.cli.support.session import Measure
+from tallystick.errors import InvalidArgument
+from tallystick.prices.usage import Usage
+from tallystick.statements._evidence import Context, Evidence, collect, load, save
+from tallystick.statements._reconciliation import Call, Commission, Status, calls_of, commission_of
+from tallystick.statements._request_log import read_request_log
+from tallystick.texts.amounts import format_amount
+
+app = typer.Typer(help="Compare a provider's request log with its earnings.")
+
+_FAULTS: Final = (Status.UNPAID, Status.UNDERPAID)
+_UNLISTED: Final = (Status.MATCHED, Status.NOT_OWED)
+_COLUMNS: Final = ("status", "request", "line>", "logged", "captured", "paid>", "missing>", "note")
+
+
+@app.command()
+def reconcile(
+    options: Options,
+    account: Annotated[
+        str, typer.Argument(help="The provider's account, by name or ID. Optional with --evidence.")
+    ] = "",
+    log: Annotated[
+        Path | None, typer.Option(help="The provider's request log, as JSON Lines or CSV.")
+    ] = None,
+    since: Annotated[
+        str, typer.Option(metavar="DATE", help="Start of the period, such as 2026-12-01T18:00.")
+    ] = "",
+    until: Annotated[
+        str, typer.Option(metavar="DATE", help="End of the period, exclusive. Default: now.")
+    ] = "",
+    zone: ZoneOption = "UTC",
+    save_evidence: Annotated[
+        Path | None,
+        typer.Option(help="File to write the account's signed receipts to, for --evidence."),
+    ] = None,
+    evidence: Annotated[
+        Path | None, typer.Option(help="File from --save-evidence to use instead of the network.")
+    ] = None,
+    genesis: Annotated[
+        Path | None, typer.Option(help="The ledger's genesis file, for verifying --evidence.")
+    ] = None,
+    quorum: Annotated[
+        int | None,
+        typer.Option(min=1, help="Number of node signatures required per receipt. Default: all."),
+    ] = None,
+) -> None:
+    """List calls that a provider served but that a hub did not pay, or paid differently.
+
+    Also checks the hub's commission. Exits with code 1 if a call is unpaid or underpaid, if too
+    much commission was collected, or if the evidence fails verification.
+    """
+    if (evidence is None) != (genesis is None):
+        raise InvalidArgument("--evidence and --genesis require each other.", advice="Pass both.")
+    if evidence and save_evidence:
+        raise InvalidArgument("Pass either --evidence or --save-evidence.", advice="Remove one.")
+    if not (account or evidence):
+        raise InvalidArgument("No account was specified.", advice="Add ACCOUNT or --evidence.")
+    if not (log or save_evidence):
+        raise InvalidArgument("No request log was specified.", advice="Add --log FILE.")
+    if log and save_evidence and log.resolve() == save_evidence.resolve():
+        raise InvalidArgument(
+            "--save-evidence would overwrite the log.", advice="Use another file."
+        )
+    period = period_of(since, until, zone)
+    # The log is read first, so that the ledger has the hold of each request in it.
+    requests = read_request_log(log, period.zone) if log else []
+    if evidence and genesis:
+        found = load(evidence, read_genesis(genesis), quorum)
+        if account and options.book().account(account) != found.context.account:
+            raise InvalidArgument(
+                f"{evidence} is for account {found.context.account.hex()}, not {account}."
+            )
+    else:
+        found = _fetch(options, account, save_evidence, quorum)
+    if log is None:
+        count = len(found.payments)
+        summary = f"Saved {counted(count, 'receipt')} to {save_evidence}."
+        options.report({"file": str(save_evidence), "receipts": count}, summary)
+        return
+    calls = calls_of(found, requests, range(period.from_ns, period.to_ns))
+    report = _report(found, calls, commission_of(found, period.to_ns), is_offline=bool(evidence))
+    options.print(report)
+    if not report.data["ok"]:
+        raise typer.Exit(1)
+
+
+def _fetch(options: Options, account: str, file: Path | None, quorum: int | None) -> Evidence:
+    with options.session(owner=account) as opened:
+        row = opened.client.accounts.get(opened.book.account(account))
+        if row is None:
+            raise LookupError(f"Account {account} not found, or not visible to this key")
+        measure = opened.measure(row.unit) or Measure("minor units", 0)
+        found = collect(opened.client, row.account, measure.symbol, measure.exponent)
+        if file is not None:
+            save(opened.client, found, file, quorum)
+    return found
+
+
+def _report(
+    evidence: Evidence, calls: Sequence[Call], commission: Commission, *, is_offline: bool
+) -> Report:
+    context, counts = evidence.context, Counter(call.status for call in calls)
+    money = partial(_money, context)
+    listed = [call for call in calls if call.status not in _UNLISTED]
+    faults = [call for call in calls if call.status in _FAULTS]
+    totals = {
+        "earned": sum(call.paid for call in calls),
+        "refunded": sum(call.refunded for call in calls),
+        "missing": sum(call.shortfall or 0 for call in faults),
+    }
+    unpriced = sum(call.shortfall is None for call in faults)
+    probes = sum(request.is_probe for call in calls for request in call.requests)
+    due = commission.accrued - commission.collected
+    data = {
+        "ok": not faults and not commission.overcollections,
+        "account": context.account.hex(),
+        "read_at_ns": context.read_at_ns,
+        "verified_receipts": len(evidence.payments) if is_offline else 0,
+        "counts": {status.value: counts[status] for status in Status},
+        "probes": probes,
+        **{name: str(amount) for name, amount in totals.items()},
+        "commission": {
+            "rate_per_million": commission.rate,
+            **steps_of(commission, "accrued collected"),
+            "due": str(due),
+            "overcollections": [
+                {"sequence": sequence, "excess": str(excess)}
+                for sequence, excess in commission.overcollections
+            ],
+        },
+        "calls": [_call_data(call, context) for call in listed],
+    }
+    facts = [("account", f"{context.account.hex()}, as of {moment(context.read_at_ns)}")]
+    if is_offline:
+        facts.append(("evidence", f"{counted(len(evidence.payments), 'receipt')} verified"))
+    facts += [(name, money(amount)) for name, amount in totals.items()]
+    if unpriced:
+        facts.append(("", f"and {counted(unpriced, 'call')} of unknown price"))
+    if probes:
+        facts.append(("probes", f"{probes}, not paid"))
+    if commission.rate is not None:
+        rest = f"{money(due)} due" if due >= 0 else f"{money(-due)} more than is due now"
+        percent = f"{Decimal(commission.rate) / 10_000:f} %"
+        facts.append(("commission", f"{percent}: {money(commission.collected)} collected, {rest}"))
+    facts += [
+        ("overcollected", f"{money(excess)} too much at record {sequence}")
+        for sequence, excess in commission.overcollections
+    ]
+    parts = [f"{counts[each]} {each.replace('_', ' ')}" for each in Status if counts[each]]
+    verdict = "Reconciled" if data["ok"] else "NOT RECONCILED"
+    summary = f"{verdict}: {', '.join(parts) or 'no calls'}."
+    return Report(data, summary, facts, Table(_COLUMNS, [_row(call, context) for call in listed]))
+
+
+def _money(context: Context, amount: int) -> str:
+    return format_amount(amount, context.symbol, context.exponent)
+
+
+def _request_id(call: Call) -> str:
+    return call.hold.hex() or call.requests[0].request_id
+
+
+def _row(call: Call, context: Context) -> tuple[str, ...]:
+    refund = f"{_money(context, call.refunded)} refunded" if call.refunded else ""
+    notes = (call.reason, "estimated usage" if call.is_estimate else "", refund)
+    return (
+        call.status.replace("_", " "),
+        _request_id(call),
+        str(call.requests[0].line) if call.requests else "",
+        str(call.logged or ""),
+        str(call.captured or ""),
+        _money(context, call.paid),
+        "" if call.shortfall is None else _money(context, call.shortfall),
+        "; ".join(filter(None, notes)),
+    )
+
+
+def _call_data(call: Call, context: Context) -> dict[str, Any]:
+    def counts(usage: Usage | None) -> dict[str, str] | None:
+        return None if usage is None else {meter.label: str(count) for meter, count in usage}
+
+    hold = context.holds.get(call.hold)
+    return {
+        "status": call.status.value,
+        "reason": call.reason,
+        "request_id": _request_id(call),
+        "lines": [request.line for request in call.requests],
+        "sequence": call.sequence,
+        "model": context.names.get(hold.model) if hold else None,
+        "logged": counts(call.logged),
+        "captured": counts(call.captured),
+        "estimated": call.is_estimate,
+        **steps_of(call, "paid refunded"),
+        "missing": None if call.shortfall is None else str(call.shortfall),
+    }

@@ -1,0 +1,158 @@
+"""`tallystick reconcile` finds what a hub did not pay."""
+
+import time
+
+import pytest
+from tests.client.statements.hub import Hub
+from tests.client.test_cli import cluster, market, run
+
+from tallystick import Client, SigningKey
+from tallystick.keys.keyfile import new_key_file, write_key_file
+from tallystick.off_ledger.quotes import make_quote
+from tallystick_ledger import limits
+from tallystick_ledger.records import CaptureSource, QuoteLine, Scope
+
+__all__ = ["cluster", "market", "run"]
+
+RECONCILE = ("reconcile", "shop", "--log", "requests.jsonl", "-k", "bob")
+
+
+@pytest.fixture
+def hub(run, market, tmp_path, monkeypatch):  # noqa: ARG001 - the market has the accounts
+    monkeypatch.setattr(limits, "MIN_NOTICE_NS", -(10**12))  # lets a card take effect at once
+    with (
+        Client.from_profile(tmp_path, key="alice") as customer,
+        Client.from_profile(tmp_path, key="bob") as provider,
+    ):
+        made = Hub(tmp_path, customer, provider, customer)
+        made.publish(notice_s=0.001)
+        yield made
+
+
+def found(ran):
+    return {call["request_id"]: (call["status"], call["missing"]) for call in ran.json["calls"]}
+
+
+def test_an_honest_hub_reconciles_with_any_key_of_the_provider(hub, run, tmp_path):
+    hub.call()
+    retried = hub.reserve()
+    hub.serve(retried, output=1, suffix="-probe")
+    hub.serve(retried, output=0, status=400)
+    hub.serve(retried, status=200)  # the log does not say what was cached
+    hub.capture(retried, input=20, cache_read=80, output=10)
+    failed = hub.reserve()
+    hub.serve(failed, output=0, status=503)
+    hub.provider.holds.release(failed)
+    hub.serve(hub.reserve())
+    hub.collect(140_000)
+    for scope in (Scope.READ, Scope.METER):
+        seed = bytes([scope]) * 31 + b"x"
+        hub.provider.keys.add(SigningKey(seed), scope)
+        write_key_file(tmp_path / f"{scope.name}.key", new_key_file(seed))
+        ran = run(*RECONCILE[:-1], f"{scope.name}.key")
+        assert ran.exit_code == 0, ran
+        assert "earned      0.000208 USD" in ran.out
+        assert "2 %: 0.0000028 USD collected, 0.00000136 USD due" in ran.out
+        assert ran.out.endswith("Reconciled: 1 pending, 2 matched, 1 not owed.\n")
+
+
+def test_each_difference_is_listed_with_its_price(hub, run):
+    expected = {hub.leave_unpaid().hex(): ("unpaid", "140000")}
+
+    def call(status, missing, *, maximum=10**8, cached=None, lines=1, **captured):
+        hold = hub.reserve(maximum)
+        for _ in range(lines):
+            hub.serve(hold, cached=cached)
+        hub.capture(hold, **captured)
+        expected[hold.hex()] = (status, missing)
+        return hold.hex()
+
+    estimate = call("underpaid", "8000", input=100, output=8, source=CaptureSource.GATEWAY_COUNTED)
+    call("underpaid", "72000", cached=0, input=20, cache_read=80, output=10)
+    call("underpaid", "40000", maximum=100_000, input=100, output=10)
+    call("underpaid", "140000", lines=2, input=100, output=10)
+    call("overpaid", "-72000", cached=80, input=100, output=10)
+    call("miscounted", "0", input=104, output=9)
+    call("not_in_log", None, lines=0, input=100, output=10)
+    long_probe = hub.reserve()
+    hub.serve(long_probe, suffix="-probe")
+    hub.provider.holds.release(long_probe)
+    expected[long_probe.hex()] = ("unpaid", "140000")
+    hub.serve(bytes(16))
+    expected[f"chatcmpl-{bytes(16).hex()}"] = ("unpaid", None)
+    ran = run(*RECONCILE, "--json")
+    assert (ran.exit_code, ran.json["ok"], ran.json["missing"]) == (1, False, "540000")
+    assert found(ran) == expected
+    assert [call["request_id"] for call in ran.json["calls"] if call["estimated"]] == [estimate]
+
+
+def test_a_quote_prices_the_difference_and_cached_tokens_count_as_input(hub, run):
+    prices = {"input": 500, "output": 2_000}
+    lines = [QuoteLine(hub.model, hub.meters[name], each * 10**6) for name, each in prices.items()]
+    quote = make_quote(
+        hub.provider.signer,
+        hub.provider.ledger_id,
+        hub.customer.signer.principal,
+        hub.unit,
+        lines,
+        cap=10**10,
+        not_after_ns=time.time_ns() + 10**12,
+    )
+    for output in (10, 7):
+        hold = hub.reserve(quote=quote)
+        hub.serve(hold, cached=80)
+        hub.capture(hold, prices=prices, input=100, output=output)
+    assert found(run(*RECONCILE, "--json")) == {hold.hex(): ("underpaid", "6000")}
+
+
+def test_commission_is_judged_by_the_highest_total_until_its_collection(hub, run):
+    def commission():
+        ran = run(*RECONCILE, "--json")
+        return ran.exit_code, ran.json["commission"]["due"], ran.json["commission"]
+
+    first = hub.call()
+    hub.provider.payments.refund(first, 40_000)
+    hub.collect(140_000)  # computed before the refund
+    assert commission()[:2] == (0, "-800")
+    assert [status for status, _ in found(run(*RECONCILE, "--json")).values()] == ["refunded"]
+    early = hub.collect(5_000)
+    hub.call()  # later earnings do not excuse it
+    exit_code, due, data = commission()
+    assert (exit_code, due) == (1, "1900")
+    assert data["overcollections"] == [{"sequence": early, "excess": "100"}]
+    hub.agree(50_000, notice_s=0.001)
+    hub.call()
+    assert commission()[1] == "8900"
+
+
+def test_a_period_selects_calls_by_the_time_of_their_hold(hub, run):
+    hub.leave_unpaid()
+    hub.serve(bytes(16), time="2020-01-01T00:00:00Z")
+    spanning = hub.reserve()
+    boundary = str(time.time_ns())
+    hub.serve(spanning, time=boundary)
+    hub.capture(spanning, input=100, output=10)
+    hub.call()
+    assert run(*RECONCILE, "--since", boundary).out.endswith("Reconciled: 1 matched.\n")
+    assert run(*RECONCILE, "--until", boundary).out.endswith(": 2 unpaid, 1 matched.\n")
+
+
+def test_log_text_stays_text_and_mistakes_are_explained(hub, run):
+    hub.log.write_text('{"id": "\\u001b[2J\\tx\\n", "prompt_tokens": 5}\n')
+    ran = run(*RECONCILE)
+    assert ran.exit_code == 1
+    assert "\x1b" not in ran.out
+    assert ran.out.splitlines()[0].count("\t") == 7
+    assert "not found, or not visible" in run(*RECONCILE[:-1], "alice").err
+    hub.log.write_text('{"id": "a"}\n{"id"')
+    ran = run(*RECONCILE, "--json")
+    assert (ran.exit_code, ran.json["error"]["code"]) == (2, "INVALID_REQUEST_LOG")
+    for wrong in (
+        "shop",
+        "--log x",
+        "--log x --evidence y",
+        "shop --log x --save-evidence x",
+        "--evidence y --genesis z --save-evidence x",
+    ):
+        ran = run("reconcile", *wrong.split())
+        assert (ran.exit_code, "cannot be read" in ran.err) == (2, False), wrong
