@@ -142,7 +142,7 @@ def test_log_text_stays_text_and_mistakes_are_explained(hub, run):
     ran = run(*RECONCILE)
     assert ran.exit_code == 1
     assert "\x1b" not in ran.out
-    assert ran.out.splitlines()[0].count("\t") == 7
+    assert ran.out.splitlines()[0].count("\t") == 5
     assert "not found, or not visible" in run(*RECONCILE[:-1], "alice").err
     hub.log.write_text('{"id": "a"}\n{"id"')
     ran = run(*RECONCILE, "--json")

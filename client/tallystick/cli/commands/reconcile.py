@@ -26,7 +26,7 @@ app = typer.Typer(help="Compare a provider's request log with its earnings.")
 
 _FAULTS: Final = (Status.UNPAID, Status.UNDERPAID)
 _UNLISTED: Final = (Status.MATCHED, Status.NOT_OWED)
-_COLUMNS: Final = ("status", "request", "line>", "logged", "captured", "paid>", "missing>", "note")
+_COLUMNS: Final = ("status", "request", "line>", "paid>", "missing>", "details")
 
 
 @app.command()
@@ -178,13 +178,13 @@ def _request_id(call: Call) -> str:
 
 def _row(call: Call, context: Context) -> tuple[str, ...]:
     refund = f"{_money(context, call.refunded)} refunded" if call.refunded else ""
-    notes = (call.reason, "estimated usage" if call.is_estimate else "", refund)
+    usages = (("logged", call.logged), ("captured", call.captured))
+    counts = (f"{side} {str(usage).replace(',', ', ')}" for side, usage in usages if usage)
+    notes = (call.reason, *counts, "estimated usage" if call.is_estimate else "", refund)
     return (
         call.status.replace("_", " "),
         _request_id(call),
         str(call.requests[0].line) if call.requests else "",
-        str(call.logged or ""),
-        str(call.captured or ""),
         _money(context, call.paid),
         "" if call.shortfall is None else _money(context, call.shortfall),
         "; ".join(filter(None, notes)),
