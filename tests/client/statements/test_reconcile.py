@@ -108,18 +108,18 @@ def test_a_quote_prices_the_difference_and_cached_tokens_count_as_input(hub, run
 def test_commission_is_judged_by_the_highest_total_until_its_collection(hub, run):
     def commission():
         ran = run(*RECONCILE, "--json")
-        return ran.exit_code, ran.json["commission"]["due"], ran.json["commission"]
+        return ran.exit_code, ran.json["commission"]["due"], ran.json
 
     first = hub.call()
     hub.provider.payments.refund(first, 40_000)
     hub.collect(140_000)  # computed before the refund
-    assert commission()[:2] == (0, "-800")
-    assert [status for status, _ in found(run(*RECONCILE, "--json")).values()] == ["refunded"]
+    exit_code, due, data = commission()
+    assert (exit_code, due, data["counts"]["refunded"]) == (0, "-800", 1)
     early = hub.collect(5_000)
     hub.call()  # later earnings do not excuse it
     exit_code, due, data = commission()
     assert (exit_code, due) == (1, "1900")
-    assert data["overcollections"] == [{"sequence": early, "excess": "100"}]
+    assert data["commission"]["overcollections"] == [{"sequence": early, "excess": "100"}]
     hub.agree(50_000, notice_s=0.001)
     hub.call()
     assert commission()[1] == "8900"
