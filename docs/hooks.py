@@ -22,6 +22,9 @@ _ROOT: Final = _DOCS.parent
 _LINK: Final = re.compile(r"\[([^\]]*)\]\((?![a-z]+:|#)([^)#\s]+)(#[^)\s]*)?\)")
 _MARKER: Final = re.compile(r"^<!-- generated: (\w+) -->$", re.MULTILINE)
 _CLIENTS: Final = ("AsyncClient", "Client")
+# Search ranks by title, so class names and design records would otherwise outrank the guides.
+_LOW_RANK_PAGES: Final = ("internals/", "reference/python-", "repository/")
+_LOW_RANK_BOOST: Final = 0.2
 
 
 def on_pre_build(config: Mapping[str, Any]) -> None:
@@ -35,6 +38,13 @@ def on_pre_build(config: Mapping[str, Any]) -> None:
         path = target / _site_path(page)
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_text(text, encoding="utf-8")
+
+
+def on_page_markdown(markdown: str, page: Any, **_: object) -> str:  # noqa: ANN401 - MkDocs' own
+    """Lowers the search rank of internals and of the generated Python reference."""
+    if page.file.src_uri.startswith(_LOW_RANK_PAGES):
+        page.meta["search"] = {"boost": _LOW_RANK_BOOST}
+    return markdown
 
 
 def _site_path(page: Path) -> Path:
