@@ -3,7 +3,7 @@ site_name: Tallystick
 site_description: A replicated, signed ledger for paying for AI compute token by token
 docs_dir: ../.build/docs # filled by hooks.py
 site_dir: ../.build/site
-use_directory_urls: false # so that the site also opens from disk
+use_directory_urls: false # so that the site also opens from disk; only search needs a web server
 strict: true
 hooks: [hooks.py]
 validation:
