@@ -110,12 +110,12 @@ def recover(
     store.index_operators(_operators(kernel))
     checkpoint = store.load_checkpoint()
     if checkpoint is None:
-        log.info("no checkpoint", replays=store.commit_index)
+        log.info("no snapshot", replays=store.commit_index)
     else:
         restored = Kernel.restore(genesis, checkpoint[1])
         if _indexes_reach(store, restored.status(), chunk_records):
             kernel, applied = restored, checkpoint[0]
-            log.info("checkpoint loaded", index=applied, replays=store.commit_index - applied)
+            log.info("snapshot loaded", index=applied, replays=store.commit_index - applied)
     history = History(kernel, store, chunk_records=chunk_records, machine=machine)
     for index, payload in store.payloads(applied + 1, store.commit_index + 1):
         done = apply_entry(kernel, store, index, payload)
@@ -166,7 +166,7 @@ def _indexes_reach(store: Store, checkpoint: KernelStatus, chunk_records: int) -
     ):
         if there < needed:
             log.warning(
-                "an index is built anew from the whole log",
+                "rebuilding an index from the whole log",
                 index=index,
                 there=there,
                 checkpoint=needed,
@@ -287,7 +287,7 @@ class Node:
         membership, own = self.membership, self.config.raft_id
         strangers = sorted(self.config.nodes.keys() - membership.known.keys())
         if strangers and own in membership.known:
-            log.warning("the settings have nodes that the ledger does not", raft_ids=strangers)
+            log.warning("node.toml lists nodes that are not members", raft_ids=strangers)
         members = membership.members.values()
         if differing := [each.raft_id for each in members if self.config.differs_from(each)]:
             log.warning("node.toml and the ledger have different addresses", raft_ids=differing)
@@ -532,7 +532,7 @@ class Node:
         self.replica.change_members(self.membership)
         if former.number != self.membership.number:
             log.info(
-                "the ledger has other nodes",
+                "membership changed",
                 configuration=self.membership.number,
                 voters=sorted(self.membership.voters),
                 learners=sorted(self.membership.learners),

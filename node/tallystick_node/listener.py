@@ -54,7 +54,7 @@ class Listener:
             except BlockingIOError:
                 return
             except OSError as error:  # for example, too many open files
-                _log.warning("a port takes nobody for a moment", why=str(error))
+                _log.warning("temporarily unable to accept connections", why=str(error))
                 loop.remove_reader(listening)
                 loop.call_later(1, self._watch, listening)
                 return

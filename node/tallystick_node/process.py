@@ -28,7 +28,9 @@ async def serve(directory: Path) -> bool:
     configure_logs(config.log, config.raft_id)
     connections = client_connections()
     if connections < FEW_CONNECTIONS:
-        log.warning("few files may be open, so few clients can connect", connections=connections)
+        log.warning(
+            "the open file limit is low, so few clients can connect", connections=connections
+        )
     complete(directory)
     settle(directory)
     node = Node(config, NodeIdentity.load(directory, config.raft_id))

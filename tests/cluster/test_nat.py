@@ -75,7 +75,7 @@ async def test_the_port_for_direct_connections_leads_to_a_follower(
 ) -> None:
     layout, leader = nodes.layout, nodes.leader()
     follower = next(each for each in nodes.raft_ids if each != leader)
-    (opened,) = nodes.events(follower, "port for links of clients open")
+    (opened,) = nodes.events(follower, "listening for direct client connections")
     attempts = list[bool]()
 
     async def mapped(address: str, _: int, tls: bytes, name: str) -> DirectConnection:

@@ -49,7 +49,7 @@ def _flip_a_bit(path: Path) -> None:
 
 def _replayed(nodes: Nodes, raft_id: int) -> tuple[int, int]:
     """Returns the index of the snapshot that the node started from, and the entries replayed."""
-    (loaded,) = nodes.events(raft_id, "checkpoint loaded")
+    (loaded,) = nodes.events(raft_id, "snapshot loaded")
     return loaded["index"], loaded["replays"]
 
 
@@ -81,7 +81,7 @@ def test_killed_before_any_checkpoint_the_whole_log_is_replayed(nodes: Nodes) ->
     nodes.ready()
     assert nodes.settled() == digest
     for raft_id in nodes.raft_ids:
-        (found,) = nodes.events(raft_id, "no checkpoint")
+        (found,) = nodes.events(raft_id, "no snapshot")
         assert found["replays"] == reached[raft_id]
     assert nodes.faults(witness) == []
 
@@ -113,12 +113,12 @@ def test_damaged_checkpoints_are_passed_over(nodes: Nodes) -> None:
     nodes.ready()
     assert nodes.settled() == digest
     assert _passed_over(nodes, 1) == [newest, older]
-    assert nodes.events(1, "no checkpoint")
+    assert nodes.events(1, "no snapshot")
     assert nodes.faults(witness) == []
 
 
 def _passed_over(nodes: Nodes, raft_id: int) -> list[Path]:
-    found = nodes.events(raft_id, "damaged checkpoint passed over")
+    found = nodes.events(raft_id, "skipped a damaged snapshot")
     return [Path(event["path"]) for event in found]
 
 

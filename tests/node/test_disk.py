@@ -58,8 +58,8 @@ async def test_a_node_warns_refuses_hands_over_and_takes_work_again(
             assert watch.is_full == is_full, free
     assert [log["event"] for log in logs] == [
         "the disk is getting full",
-        "the disk is full: the node takes no new work",
-        "the disk has room again: the node takes work",
+        "the disk is full: the node rejects new writes",
+        "the disk has room again: the node accepts writes",
     ]
     assert handed_over == [0.0, 0.0]  # only once as leader: the others may be full too
     disk.free, now_s = GIB // 2, 61.0

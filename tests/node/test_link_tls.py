@@ -101,7 +101,7 @@ async def test_a_link_whose_tls_takes_no_answer_ends_and_the_node_goes_on(
         )
         assert node.reads.next_sequence > before
         assert len(await make_principals(client)) == 1
-    assert "cannot be answered" not in capsys.readouterr().out
+    assert "failed to respond" not in capsys.readouterr().out
 
 
 async def test_a_link_ends_with_too_many_records_without_data(tmp_path: Path) -> None:

@@ -26,7 +26,7 @@ FAILURE = """
 try:
     1 / 0
 except ZeroDivisionError:
-    early.exception("an outcome cannot be told")
+    early.exception("failed to build the response")
 """
 
 

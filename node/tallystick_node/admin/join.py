@@ -230,7 +230,7 @@ def complete(directory: Path) -> None:
     try:
         keep(directory)
     except OSError as error:  # a system service may be restricted to its own directory
-        _log.warning("the copy of the node's keys lacks its certificate", why=str(error))
+        _log.warning("the key backup lacks the node's certificate", why=str(error))
 
 
 def _checksum(content: dict[str, object]) -> str:

@@ -140,7 +140,7 @@ def settle(directory: Path) -> None:
     try:
         keep(directory)
     except OSError as error:  # a system service may be restricted to its own directory
-        _log.warning("the copy of the node's keys is that of its old ones", why=str(error))
+        _log.warning("the key backup still has the old keys", why=str(error))
 
 
 @lru_cache(maxsize=4)
@@ -156,6 +156,6 @@ def _granted(content: bytes, directory: Path, authorities: bytes) -> NodeKeys | 
         if keys.transport_identity != own:
             raise JoiningError("the join file does not match the new keys in next/")
     except JoiningError as error:
-        _log.warning("the file with new keys is not used", why=str(error))
+        _log.warning("ignoring the file with new keys", why=str(error))
         return None
     return keys if is_good_certificate(joining.certificate, own, authorities) else None

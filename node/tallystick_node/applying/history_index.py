@@ -225,7 +225,7 @@ class History:
             self._catalogue = catalogue
 
     def _damaged(self, error: HistoryPageError) -> None:
-        _log.error("history index is damaged; the next start builds it anew", why=str(error))
+        _log.error("history index is damaged; it will be rebuilt at the next start", why=str(error))
         self._store.forget_catalogue()
         fatal("history", error)
 

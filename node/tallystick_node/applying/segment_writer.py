@@ -157,7 +157,7 @@ class Sealer:
             self._started_s, self._took_s = started_s, self._now_s() - started_s
             rest_s = self._took_s * (1 / share - 1)
         except DamagedLogError as error:
-            _log.error("the log is damaged, and no more of it is sealed", why=str(error))
+            _log.error("the log is damaged; sealing has stopped", why=str(error))
             return
         except OSError as error:
             _log.warning("old log cannot be sealed now", why=str(error))

@@ -87,7 +87,7 @@ class DirectConnections:
         """
         self._certificates = LinkCertificates(self._identity)
         self.port = self._listener.open(address)
-        _log.info("port for links of clients open", address=address, port=self.port)
+        _log.info("listening for direct client connections", address=address, port=self.port)
 
     async def close(self) -> None:
         """Stops listening and closes connections after pending responses are sent."""
@@ -125,7 +125,7 @@ class DirectConnections:
                 context = self._certificates.serving()
                 await secure(connection, client.link, context, handshakes=self._handshakes)
         except OSError as error:  # includes ssl.SSLError and TimeoutError
-            _log.debug("a link of a client was not opened", why=str(error))
+            _log.debug("failed to open a direct client connection", why=str(error))
             connection.close()
             return
         self._clients.add(client)
@@ -228,7 +228,7 @@ class _Client:
         try:
             self._send_answers()
         except Exception:  # noqa: BLE001 - it is logged, and costs only this link
-            _log.exception("a link of a client cannot be answered")
+            _log.exception("failed to respond on a direct client connection")
             self.end()
 
     def _send_answers(self) -> None:

@@ -173,5 +173,5 @@ class OperatorService(ReadService):
         )
         if why_not:
             await abort(context, _INVALID, why_not)
-        _log.warning("operators call nodes lost", nodes=raft_ids, rules_version=version)
+        _log.warning("operators declared nodes lost", nodes=raft_ids, rules_version=version)
         return pb.NameLostResponse()

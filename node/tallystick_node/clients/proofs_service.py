@@ -103,7 +103,7 @@ async def _proved(work: Awaitable[_Proof], context: RawContext) -> _Proof:
     except NoSuchTreeError as error:
         await abort(context, _INVALID, str(error))
     except DamagedLogError as error:
-        _log.error("what the log has cannot be proved", why=str(error))
+        _log.error("failed to build a proof from the log", why=str(error))
         await abort(
             context,
             grpc.StatusCode.INTERNAL,

@@ -308,7 +308,7 @@ class Replica:
                     self._role_changed.clear()
                     await self._role_changed.wait()
         except TimeoutError:
-            _log.info("leadership was not taken over in time")
+            _log.info("leadership transfer timed out")
         return True
 
     async def stop(self) -> None:

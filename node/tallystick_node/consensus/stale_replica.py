@@ -94,7 +94,7 @@ def note_original(directory: Path) -> bool:
         unfinished.rename(path)
         (directory / ORIGINAL_FILE).unlink(missing_ok=True)  # the marker of earlier releases
     except OSError as error:
-        _log.warning("copies of this directory may not be noticed", why=str(error))
+        _log.warning("copies of this directory may go undetected", why=str(error))
         return False
     return True
 

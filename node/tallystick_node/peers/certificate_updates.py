@@ -80,7 +80,7 @@ class CertificateUpdates:
             left = [each for each in known if each.fingerprint(SHA256()) not in ended]
             if left and len(left) < len(known):
                 self._write(left)
-                _log.warning("operators have ended a TLS authority", left=len(left))
+                _log.warning("operators retired a certificate authority", left=len(left))
 
     def _take(self, content: bytes, named: Collection[bytes]) -> bool:
         try:
@@ -93,7 +93,7 @@ class CertificateUpdates:
         if offered.fingerprint(SHA256()) not in named:
             return self._renew(offered)
         self._write([*known, offered])
-        _log.info("operators have named another TLS authority", authorities=len(known) + 1)
+        _log.info("operators added a certificate authority", authorities=len(known) + 1)
         return True
 
     def _renew(self, offered: x509.Certificate) -> bool:

@@ -114,7 +114,7 @@ class InboundStreams:
         if not await self._pins.accepts(peer, hello.incarnation):
             if peer not in self._warned:
                 self._warned.add(peer)
-                _log.warning("peer refused: it is not the incarnation that is known", peer=peer)
+                _log.warning("peer rejected: unexpected incarnation", peer=peer)
             raise PeerRefusalError(
                 Refusal.INCARNATION,
                 f"node {peer} is known here with a different incarnation: its directory was wiped "

@@ -199,14 +199,14 @@ class Recoveries:
             if why_not := next(self._objections(peer, signed), ""):
                 if self._said.get(peer) != why_not:
                     self._said[peer] = why_not
-                    _log.warning("a peer may not come back", peer=peer, why=why_not)
+                    _log.warning("rejected a peer's recovery", peer=peer, why=why_not)
                 raise RecoveryRefusedError(why_not)
             await self._pins.renew(signed, others)
         for raft_id in others:
             if raft_id == peer or raft_id in recovery.lost:
                 self._end_lanes(raft_id)
         self._witness.on_peer_recovered(peer)
-        _log.warning("operators let a peer start anew", peer=peer, number=recovery.number)
+        _log.warning("accepted a peer's recovery", peer=peer, number=recovery.number)
 
     async def _require_silence(self, raft_id: int) -> None:
         """Raises RecoveryRefusedError if the node still responds to health probes.

@@ -165,7 +165,7 @@ class PeerPort:
                 await secure(connection, accepted.link, self._certificates.listening())
                 await accepted.admitted.wait()
         except OSError as error:  # includes ssl.SSLError and TimeoutError
-            _log.debug("a link was not opened", why=str(error))
+            _log.debug("failed to open a direct peer connection", why=str(error))
         finally:
             if not accepted.admitted.is_set():
                 accepted.link.close()

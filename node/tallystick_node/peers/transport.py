@@ -394,11 +394,11 @@ class PeerStream:
                 self._events.disowned(self.peer, error.refusal)
                 self._warn("peer refuses this node", error.detail)
             case _PeerMismatchError():
-                self._warn("peer is not the one that is known", str(error))
+                self._warn("unexpected peer identity", str(error))
             case ssl.SSLCertVerificationError():
-                self._warn("the peer's certificate is not good", error.verify_message)
+                self._warn("invalid peer certificate", error.verify_message)
             case _ if found := _CERTIFICATE_REFUSED.search(_reason(error)):
-                self._warn("the peer's certificate is not good", found["why"])
+                self._warn("invalid peer certificate", found["why"])
             case _ if time.monotonic() - self._closed_s > UNREACHABLE_S:
                 self._warn("the peer cannot be reached", f"{self.address}: {_reason(error)}")
 

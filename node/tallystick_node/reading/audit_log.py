@@ -118,7 +118,7 @@ class AuditLog:
     def _close(self) -> None:
         self._write()
         if self._unwritten:
-            _log.error("reads with AUDIT keys are lost", count=len(self._unwritten))
+            _log.error("audit log entries were lost", count=len(self._unwritten))
         if self._file is not None:
             self._file.close()
 
@@ -131,14 +131,14 @@ class AuditLog:
         except AuditLogError as error:
             if not self._trouble:
                 _log.error(
-                    "reads with AUDIT keys cannot be noted: none are answered", why=str(error)
+                    "cannot write the audit log: rejecting reads with AUDIT keys", why=str(error)
                 )
             self._trouble = str(error)
             self._worker.tell(self._write_soon)
             return
         del self._unwritten[: len(reads)]
         if self._trouble:
-            _log.warning("reads with AUDIT keys are noted and answered again")
+            _log.warning("the audit log is writable again: serving reads with AUDIT keys")
         self._trouble = ""
 
     def _try(self, work: Callable[[AuditLogFile], _Answer]) -> _Answer:
@@ -168,5 +168,5 @@ class AuditLog:
             for suffix in ("-wal", "-shm"):
                 self._path.with_name(self._path.name + suffix).unlink(missing_ok=True)
         _log.error(
-            "the trail of reads is damaged: a new one begins", kept=str(kept), why=str(error)
+            "the audit log of reads is damaged: starting a new one", kept=str(kept), why=str(error)
         )

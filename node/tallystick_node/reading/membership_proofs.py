@@ -102,7 +102,7 @@ class MembershipProofs:
         try:
             receipt = await self._receipt(step)
         except (NotReachedError, DamagedLogError) as error:
-            _log.warning("a change of the nodes cannot be proved", why=str(error))
+            _log.warning("failed to prove a membership change", why=str(error))
             return False
         own = checkpoints.without_strangers(receipt.checkpoint, self.genesis, membership)
         peers = self.membership().known
@@ -116,7 +116,7 @@ class MembershipProofs:
             return False
         receipt = receipt.with_checkpoint(merged)
         await self.proofs.run(None, lambda: self.store.write_proof(receipt.encode()))
-        _log.info("a change of the nodes is proved", size=step.size, cosigners=sorted(signers))
+        _log.info("membership change proved", size=step.size, cosigners=sorted(signers))
         return True
 
     async def signed(self, size: int) -> bytes:
@@ -254,7 +254,7 @@ class MembershipProofs:
                 raise LedgerError("the peer signed a checkpoint that differs from this node's")
             self._signers(note, membership)
         except (LedgerError, ValueError) as error:
-            _log.warning("a peer signs a change of the nodes in a wrong way", why=str(error))
+            _log.warning("invalid peer signature on a membership change", why=str(error))
             return None
         return note
 

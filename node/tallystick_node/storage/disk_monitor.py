@@ -19,7 +19,7 @@ from tallystick_node.storage.disk_space import Fill
 
 _EVENTS: Final = {
     Fill.LOW: "the disk is getting full",
-    Fill.FULL: "the disk is full: the node takes no new work",
+    Fill.FULL: "the disk is full: the node rejects new writes",
     Fill.OUT: "the disk has no room: the node falls behind its leader",
 }
 
@@ -103,5 +103,5 @@ class DiskMonitor:
         if fill > self._said:
             (_log.error if self.is_full else _log.warning)(_EVENTS[fill], free_mib=free_mib)
         elif self._said >= Fill.FULL > fill:
-            _log.warning("the disk has room again: the node takes work", free_mib=free_mib)
+            _log.warning("the disk has room again: the node accepts writes", free_mib=free_mib)
         self._said = fill

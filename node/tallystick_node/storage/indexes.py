@@ -89,7 +89,7 @@ def note_damage(directory: Path, error: Exception) -> None:
     """Schedules an index rebuild for the next start if `error` indicates corruption."""
     if not any(word in str(error) for word in _DAMAGE):
         return
-    _log.error("an index is damaged; the next start builds all indexes anew", why=str(error))
+    _log.error("an index is damaged; all indexes will be rebuilt at the next start", why=str(error))
     (directory / REBUILD_FILE).touch(mode=0o600)
     sync_directory(directory)
 

@@ -250,7 +250,7 @@ class Store(LogRows, DerivedRows, HistoryRows):
         skipped snapshot only lengthens the next replay. A write failure is fatal.
         """
         if not self.room.has_room(len(state)):
-            _log.warning("no checkpoint: the disk is full", needs_bytes=len(state))
+            _log.warning("snapshot skipped: the disk is full", needs_bytes=len(state))
             return
         try:
             self._database.sync()
@@ -267,7 +267,7 @@ class Store(LogRows, DerivedRows, HistoryRows):
     def load_checkpoint(self) -> tuple[int, bytes] | None:
         """Returns the index and state of the newest intact snapshot, or None."""
         for path in self._checkpoints.damaged():
-            _log.warning("damaged checkpoint passed over", path=str(path))
+            _log.warning("skipped a damaged snapshot", path=str(path))
         return self._checkpoints.newest()
 
     # -- peers -----------------------------------------------------------------------------------

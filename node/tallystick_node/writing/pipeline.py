@@ -365,7 +365,9 @@ class Pipeline:
         if self._is_next(submission.upgrades_to) and not self.all_know_rules(
             submission.upgrades_to
         ):
-            log.warning("not all nodes know the new rules yet", version=submission.upgrades_to)
+            log.warning(
+                "not all nodes support the new rules version yet", version=submission.upgrades_to
+            )
             return Code.UNAVAILABLE
         waiting_bytes = self._ready.bytes_of(submission.payer)
         has_room = waiting_bytes + submission.weight_bytes <= MAX_SIGNER_BYTES
@@ -570,7 +572,7 @@ class Pipeline:
             answer = await answer_mixed(admission, submission.position, share, self.originals)
         except Exception:
             # Nothing awaits this task, so it must always respond. A resend reveals the outcome.
-            log.exception("an outcome cannot be told")
+            log.exception("failed to build the response")
             self._give_up(submission)
             return
         log_time_ns = self.proposer.tip.min_next_timestamp_ns

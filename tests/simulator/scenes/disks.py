@@ -103,7 +103,7 @@ async def power_fails_behind_a_checkpoint(simulation: Simulation) -> None:
     leader.crash(loses_all=True)
     leader.start()
     await simulation.sleep(0.1)
-    if "an index is built" in str(simulation.trace):
+    if "rebuilding an index" in str(simulation.trace):
         simulation.checks.fail(f"rows are missing that the checkpoint of {leader} builds on")
 
 
