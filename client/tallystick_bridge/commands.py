@@ -64,7 +64,7 @@ def status(
         [(each.name, (each.obstacle and f"stopped: {each.obstacle}") or "open") for each in found],
         tables=[
             Table(
-                ("route", "account", "balance>", "incoming holds>", "can pay>"),
+                ("route", "account", "balance>", "incoming holds>", "capacity>"),
                 [row for each in found for row in _positions(each)],
             ),
             Table(

@@ -169,8 +169,8 @@ class Route:
     def _closed_because(self, now_ns: int) -> str:
         """Returns why the relayer's settings keep the route closed, or "" if they do not."""
         if not self._own.open:
-            return "its settings close it"
-        return "its rate has ended" if now_ns >= self._rate_until_ns else ""
+            return "it is closed in the settings"
+        return "its rate has expired" if now_ns >= self._rate_until_ns else ""
 
     @property
     def _rate_until_ns(self) -> float:
@@ -245,7 +245,7 @@ class Route:
         window_ns = status.reference_window_ns or there.genesis.reference_window_ns
         is_safe = window_ns >= limits.MIN_REFERENCE_WINDOW_S * limits.NS_PER_S
         if not is_safe:
-            obstacle = f"{there.name} remembers references for less than an hour"
+            obstacle = f"{there.name} keeps idempotency keys for less than an hour"
         return Position(source, target, max(0, min([target.available, *rooms])), obstacle, is_safe)
 
 

@@ -78,7 +78,7 @@ async def _status(
     except ConfigurationError:
         raise
     except TallystickError as error:
-        return RouteStatus(name, obstacle=f"a ledger does not answer: {error.details}")
+        return RouteStatus(name, obstacle=f"a ledger is unreachable: {error.details}")
     items.sort(key=lambda item: -item.age_s)
     return RouteStatus(name, route, position, route.obstacle(position), items)
 

@@ -20,7 +20,7 @@ class Reporter(Screen):
         for proof in figures.proofs:
             self.verdict(proof.text, ok=proof.ok)
         tokens = figures.input_tokens + figures.output_tokens
-        verdict = "all proofs hold" if figures.holds else "NOT ALL PROOFS HOLD"
+        verdict = "all checks passed" if figures.holds else "SOME CHECKS FAILED"
         summary = (
             f"{figures.settled:,} of {figures.requests:,} requests settled, {tokens:,} tokens for "
             f"{usd(figures.money_nano)} USD, {figures.requests_per_s:,.0f} requests/s; {verdict}"
@@ -69,7 +69,7 @@ class Reporter(Screen):
             "the outage included",
             "envelope latency": f"p50 {latency['p50']:,.1f} ms, p99 {latency['p99']:,.1f} ms, "
             f"longest {latency['max']:,.0f} ms (the outage)",
-            "RESERVEs refused": refused or "none",
+            "holds rejected": refused or "none",
             "leader killed": (
                 f"node {outage.node}; no responses for {outage.silent_s:.2f} s, then "
                 f"node {outage.successor} took over; caught up {outage.back_s:.2f} s "

@@ -54,7 +54,7 @@ def test_both_sides_read_what_a_charge_was_for(run: Run, charged: str) -> None:
 def test_a_charge_is_corrected_by_what_was_used(run: Run, charged: str) -> None:
     again = run("reprice", charged, "--usage", "input=2,output=38", "-k", "bob")
     assert again.exit_code == 0, again.err
-    assert "costs 0.000231 USD now; 0.000012 USD went back" in again.out
+    assert "now costs 0.000231 USD; 0.000012 USD refunded" in again.out
     for wrong in (("--usage", "x=1"), (), ("--usage", "input=1", "--model", "m-small")):
         assert run("reprice", charged, *wrong, "-k", "bob").exit_code == 2
     assert run("reprice", charged, "1", "USD", "--usage", "input=1", "-k", "bob").exit_code == 2

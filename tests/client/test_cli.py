@@ -149,7 +149,7 @@ def test_refusals_exit_3_and_change_nothing(run: Run) -> None:
     assert till["available"] == "100000000000"
     shown = run("show", str(ran.json["error"]["sequence"]), "-k", "alice").out
     assert "INSUFFICIENT_FUNDS" in shown
-    assert shown.splitlines()[-1] == "1 record, some refused."
+    assert shown.splitlines()[-1] == "1 record, some rejected."
 
 
 def test_an_unknown_outcome_exits_4_with_the_id(
@@ -223,7 +223,7 @@ def test_holds(run: Run) -> None:
     longer = run(*["extend", hold, "1.50", "USD", "--seconds", "90", "-k", "alice", "--json"]).json
     assert longer["maximum"] == "6500000000"
     ran = run("extend", hold, "1", "USD", "-k", "alice")
-    assert ran.out.splitlines()[-1] == f"Up to 7.50 USD may be captured of {hold}."
+    assert ran.out.splitlines()[-1] == f"Up to 7.50 USD may be captured from hold {hold}."
     assert run("extend", hold, "-k", "alice").exit_code == 2
     assert run("extend", hold, "1", "USD", "-k", "bob").exit_code == 3
     assert run("release", hold, "-k", "alice").exit_code == 3
@@ -542,13 +542,13 @@ def test_status_shows_all_nodes(market: FakeCluster, run: Run) -> None:
     blocking_calls.run(market.nodes[2].stop())
     ran = run("status")
     assert ran.exit_code == 0
-    assert ran.out.splitlines()[-1] == "2 of 3 nodes answer, node 1 leads."
-    assert "with --idempotency-key refused for 1 day" in ran.out
+    assert ran.out.splitlines()[-1] == "2 of 3 nodes respond, node 1 leads."
+    assert "kept for 1 day" in ran.out
     nodes = run("status", "--digest", "--json").json["nodes"]
     assert nodes[0]["state_digest"] == nodes[1]["state_digest"]
     assert nodes[2]["error"] == "CONNECTION_FAILED"
     blocking_calls.run(market.nodes[0].stop())
-    assert "1 of 3 nodes answer, node 1 is their leader." in run("status").out
+    assert "1 of 3 nodes respond, node 1 is their leader." in run("status").out
 
 
 def test_an_audit_is_told_of_two_signed_logs(tmp_path: Path) -> None:

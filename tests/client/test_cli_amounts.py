@@ -102,13 +102,13 @@ def test_a_person_is_asked_what_a_bare_number_means(run: Run, person: Terminal) 
     person.write("n\ny\n")
     person.seek(0)
     refused = run(*PAY, "12")
-    meaning = "12 steps = 0.000000012 USD; for 12.00 USD write 12 USD."
+    meaning = "12 minor units = 0.000000012 USD; for 12.00 USD write 12 USD."
     assert (refused.exit_code, meaning in refused.err) == (1, True)
     assert run(*PAY, "12").exit_code == 0
     for quiet in ("--yes", "--json"):
         paid = run(*PAY, "12", quiet)
-        assert (paid.exit_code, "steps =" in paid.err) == (0, False)
-    assert "steps =" not in run(*PAY, "12 USD").err
+        assert (paid.exit_code, "minor units =" in paid.err) == (0, False)
+    assert "minor units =" not in run(*PAY, "12 USD").err
 
 
 ENDLESS = (

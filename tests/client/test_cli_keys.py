@@ -122,7 +122,7 @@ def test_a_unit_that_is_not_in_the_book_is_read_from_the_ledger(run: Run, tmp_pa
     assert (refused.exit_code, "as USD with 9 decimals" in refused.err) == (2, True)
     (tmp_path / "keys" / "alice.key").unlink()
     paid = run("transfer", "shop", "till", "5", "-k", "bob")
-    assert f"Paid 5 smallest steps of unit {wrong} from shop" in paid.out
+    assert f"Paid 5 minor units of unit {wrong} from shop" in paid.out
 
 
 def test_all_keys_of_a_principal_are_listed_with_their_state(run):
@@ -148,9 +148,9 @@ def test_all_keys_of_a_principal_are_listed_with_their_state(run):
 
 def test_many_keys_are_told_in_time(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
     added = run("key", "add", "first", "--scope", "read", "-k", "alice")
-    assert "ended ones included" not in added.out
+    assert "including revoked and expired keys" not in added.out
     monkeypatch.setattr("tallystick.cli.support.session._MANY_KEYS", 3)
     added = run("key", "add", "second", "--scope", "read", "-k", "alice")
-    assert "3, ended ones included" in added.out
+    assert "3, including revoked and expired keys" in added.out
     opened = run("channel", "open", "till", "shop", "5", "USD", "-k", "alice")
-    assert "4, ended ones included" in opened.out
+    assert "4, including revoked and expired keys" in opened.out

@@ -70,7 +70,7 @@ def test_a_usage_is_paid(run: Run, offer: Offer) -> None:
     assert run("capture", hold, "2", "USD", *counted).exit_code == 3
     assert run("capture", hold, *counted).exit_code == 2
     captured = run("capture", hold, "1", "USD", *counted)
-    assert captured.out.splitlines()[-1] == "Captured 1.00 USD so far; 1.00 USD went back."
+    assert captured.out.splitlines()[-1] == "Captured 1.00 USD so far; 1.00 USD released."
     assert run(*held, "--card", card.hex(), "-k", "alice").exit_code == 2
     assert run(*held, "--tier", "fast", "-k", "alice").exit_code == 2
     shop = run("account", "show", "shop", "-k", "bob", "--json").json
@@ -110,7 +110,7 @@ def test_a_charge_is_priced_again(run: Run, offer: Offer) -> None:
     again = ["reprice", cited, "1", "USD", *offer.terms(1), "-k", "bob"]
     ran = run(*again)
     assert ran.exit_code == 0, ran.err
-    did = f"Record {cited} costs 1.00 USD now; 1.00 USD went back; sequence number "
+    did = f"Record {cited} now costs 1.00 USD; 1.00 USD refunded; sequence number "
     assert ran.out.splitlines()[-1].startswith(did)
     assert run(*again).exit_code == 3
     shop = run("account", "show", "shop", "-k", "bob", "--json").json

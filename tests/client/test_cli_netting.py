@@ -33,12 +33,12 @@ def test_a_window_is_netted(run: Run) -> None:
     assert "window 1    open, gross 40.00 IOU, net 20.00 IOU (50.0 %)" in ran.out
     assert "1\ttab\tslate\t30.00 IOU" in ran.out
     closed = run("netting", "close", "IOU", "-k", "alice")
-    assert closed.out.splitlines()[-1].startswith("Closed window 1: 40.00 IOU are owed")
+    assert closed.out.splitlines()[-1].startswith("Closed window 1: gross debts 40.00 IOU")
     failed = run("netting", "fail", "IOU", "tab", "-k", "alice", "--json")
     assert (failed.exit_code, failed.json["error"]["code"]) == (3, "MEMBER_CAN_PAY")
     settled = run("netting", "settle", "IOU", "-k", "alice")
     assert settled.out.splitlines()[-1] == (
-        "Settled window 1: 20.00 USD moved, 50.0 % of what was owed."
+        "Settled window 1: 20.00 USD moved, 50.0 % of the gross debts."
     )
     assert run("account", "show", "shop", "-k", "bob", "--json").json["available"] == "20000000000"
     shown = run("netting", "show", "IOU", "-k", "alice", "--json").json

@@ -32,7 +32,7 @@ def test_a_template_takes_all_options(run: Run) -> None:
     assert run("genesis", "show", "market/genesis.bin", "--json").json == made
     assert made["reference_window_ns"] == 400 * DAY_NS
     assert made["caps"]["references"] == 400_000_000
-    assert "version 2 at the beginning" in run("genesis", "show", "market/genesis.bin").out
+    assert "version 2 at genesis" in run("genesis", "show", "market/genesis.bin").out
 
 
 @pytest.mark.parametrize(
@@ -71,7 +71,7 @@ def test_a_reference_outlives_a_quarter(run: Run, tmp_path: Path) -> None:
     genesis = Genesis.decode(layout.genesis)
     assert genesis.reference_window_ns == 100 * DAY_NS
     assert genesis.caps.references == 100_000_000
-    assert "refused for 100 days" in run("genesis", "show", "new/genesis.bin").out
+    assert "kept for 100 days" in run("genesis", "show", "new/genesis.bin").out
     book = Book(KernelEngine, genesis)
     pay = raw.transfer(book.alice.account, book.bob.account, 5, 4711, flags=raw.UNIQUE)
     paid_ns = book.now_ns

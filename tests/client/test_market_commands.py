@@ -106,7 +106,7 @@ def test_a_command_to_copy_runs_nothing_that_a_seller_wrote(run: Run, tmp_path: 
     publish = "card publish --from prices.json --provider acme --in 0 -k bob"
     assert run(*publish.split()).exit_code == 0
     out = run("market", "--usage", "input=1000", "-k", "alice").out
-    (line,) = (line for line in out.splitlines() if line.startswith("take it"))
+    (line,) = (line for line in out.splitlines() if line.startswith("to reserve"))
     words = shlex.split(line)
     assert words[words.index("--model") + 1] == name
 
@@ -154,7 +154,7 @@ def test_a_hold_is_billed_on_debt(run: Run, tmp_path: Path) -> None:
     hold = made.json["hold"]
     captured = run("capture", hold, "--answer", "answer.json", "--final", "-k", "bob")
     assert captured.exit_code == 0, captured.err
-    assert captured.out.startswith("Captured 0.0002296 USD so far; 0.00 USD went back.")
+    assert captured.out.startswith("Captured 0.0002296 USD so far; 0.00 USD released.")
     assert run("account", "show", "shop", "-k", "bob", "--json").json["available"] == "229600"
 
 

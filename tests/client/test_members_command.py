@@ -36,7 +36,7 @@ def test_a_profile_takes_a_file_and_never_goes_back(story: Story, home: Path) ->
     older = write(home / "older", MembersFile(file.genesis, file.steps[:3]))
     kept = home / file_name(ledger.genesis.ledger_id)
     assert "nodes from now on" in run(home, "members", "take", older)
-    assert "nodes 3, 4, 5 left 1, 2" in run(home, "members", "take", newest)
+    assert "nodes 3, 4, 5 removed 1, 2" in run(home, "members", "take", newest)
     for known in (older, newest):
         assert "is already up to date" in run(home, "members", "take", known)
     assert kept.read_text() == file.encode()

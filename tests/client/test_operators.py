@@ -56,21 +56,21 @@ def cluster(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[FakeClus
 
 
 def test_operators_change_the_rules_together(run: Run, cluster: FakeCluster) -> None:
-    assert "all nodes know version 2" in run("rules", "show").out
+    assert "all nodes support version 2" in run("rules", "show").out
     alone = run("rules", "upgrade")
     assert (alone.exit_code, "Pass a file" in alone.err) == (2, True)
     first = run("rules", "upgrade", FILE)
     assert f"1 of 2 operators has approved version 2 of the rules. Send {FILE}" in first.out
     assert run("rules", "upgrade", FILE).out == first.out
     cluster.nodes[2].newest_rules = 1
-    assert "these nodes do not know version 2 yet: 3." in run("rules", "show").out
+    assert "these nodes do not support version 2 yet: 3." in run("rules", "show").out
     early = run("rules", "upgrade", FILE, "-k", "second")
     assert (early.exit_code, "Node 3" in early.err) == (1, True)
     assert cluster.ledger.state.rules.version == 1
     cluster.nodes[2].newest_rules = 2
     done = run("rules", "upgrade", FILE, "-k", "third")
     assert done.out == (
-        "The ledger follows version 2 of the rules, on all 3 nodes. Run the command again, with a "
+        "The ledger uses rules version 2, on all 3 nodes. Run the command again, with a "
         "new file, for version 3.\n"
     )
     assert cluster.ledger.state.rules.version == 2
@@ -79,7 +79,7 @@ def test_operators_change_the_rules_together(run: Run, cluster: FakeCluster) -> 
 
 @pytest.mark.parametrize("cluster", [2], indirect=True)
 def test_a_ledger_changes_over_to_the_newest_rules(run: Run, cluster: FakeCluster) -> None:
-    assert "all nodes know version 3" in run("rules", "show").out
+    assert "all nodes support version 3" in run("rules", "show").out
     first = run("rules", "upgrade", FILE, "--draft")  # accepted but ignored
     assert f"`tallystick rules upgrade {FILE}`" in first.out
     cluster.nodes[1].newest_rules = 2  # as reported by a node that only knows a draft
@@ -87,8 +87,8 @@ def test_a_ledger_changes_over_to_the_newest_rules(run: Run, cluster: FakeCluste
     assert (early.exit_code, "not support rules version 3" in early.err) == (1, True)
     cluster.nodes[1].newest_rules = 3
     done = run("rules", "upgrade", FILE, "-k", "second")
-    assert done.out == "The ledger follows version 3 of the rules, on all 3 nodes.\n"
-    assert "knows no newer one" in run("rules", "upgrade", FILE).out
+    assert done.out == "The ledger uses rules version 3, on all 3 nodes.\n"
+    assert "newest that this release supports" in run("rules", "upgrade", FILE).out
     with (
         Client.from_profile() as client,
         pytest.raises(InvalidArgument, match="support rules version 4"),
@@ -129,10 +129,10 @@ def test_operators_change_how_long_references_are_remembered(
 ) -> None:
     assert "Not in force yet" in run("rules", "references", "100").out
     (order,) = run("proposal", "list", "--json").json["orders"]
-    assert order["what"] == "refuse used references for 100 days, 100,000,000 of each"
-    assert "with --idempotency-key refused for 1 day" in run("status").out
+    assert order["what"] == "keep idempotency keys for 100 days, cap 100,000,000"
+    assert "kept for 1 day" in run("status").out
     assert run("proposal", "sign", str(order["number"]), "-k", "second").exit_code == 0
-    assert "with --idempotency-key refused for 100 days" in run("status").out
+    assert "kept for 100 days" in run("status").out
     assert cluster.ledger.state.remembering().cap == 100_000_000
 
 
@@ -149,9 +149,9 @@ def test_operators_see_which_node_they_invite(run: Run, cluster: FakeCluster) ->
     key = keys[0].public_key.hex()
     whats = [each["what"] for each in run("proposal", "list", "--json").json["orders"]]
     assert whats == [
-        f"invite node 4 at n4:7001 n4:7002 with the ledger key {key}, which may vote",
-        f"trust the TLS authority {'aa' * 32}",
-        "let 1 operator decide",
+        f"invite node 4 at n4:7001 n4:7002 with the ledger key {key}, as a voter",
+        f"trust the certificate authority {'aa' * 32}",
+        "set the quorum to 1 operator",
     ]
     for number in [each["number"] for each in run("proposal", "list", "--json").json["orders"]][
         ::2
@@ -197,7 +197,7 @@ def test_a_lost_node_is_named_by_as_many_as_change_the_rules(
     assert "1 of 2 operators has" in other.out
     assert run("rules", "upgrade", FILE, "--lost", "2", "--lost", "3").exit_code == 2
     done = run("rules", "upgrade", FILE, "--lost", "3")
-    assert done.out.startswith("The ledger follows version 2 of the rules, on all 2 nodes. Run")
+    assert done.out.startswith("The ledger uses rules version 2, on all 2 nodes. Run")
 
 
 @pytest.mark.parametrize(

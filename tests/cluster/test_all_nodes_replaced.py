@@ -97,7 +97,7 @@ def test_a_ledger_outlives_its_first_nodes(changeable: Nodes, tmp_path: Path) ->
     assert compare(read_holdings(layout), witness, digest) + witness.contradictions == []
     assert not witness.refused
     signed = [part for receipt in receipts for part in ("--signed", receipt)]
-    assert "as nodes have signed it" in tallystick(
+    assert "matches the signed checkpoints" in tallystick(
         "audit", layout.node_directory(6), *genesis, *signed
     )
 

@@ -302,7 +302,7 @@ def test_the_command_shows_the_terms_and_writes_both_receipts(world: World) -> N
     mine, theirs = world.balances()
     command = "transfer", "alice.usd", PAYEE
     terms = (
-        "agent swift payee gets 90.00 CNY rate 1 USD = 7.2 CNY fee 0.23 USD total 12.73 USD "
+        "relayer swift payee gets 90.00 CNY rate 1 USD = 7.2 CNY fee 0.23 USD total 12.73 USD "
         "arrival usually within 0.25 s on hold at most 2.1 days"
     )
     assert terms in tallystick(*command, 90, "CNY", "--dry-run")

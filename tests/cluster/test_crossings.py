@@ -252,7 +252,7 @@ def test_each_fault_is_found(story):
 def test_the_command_audits_both_and_fails_for_faults(run):
     signed = ("--signed", "transfer", "--signed", "capture", "--members", "b.json")
     ran = run("audit", "a-honest.log", "b-honest.log", *BOTH, *signed)
-    assert (ran.exit_code, ran.out.count("as nodes have signed it")) == (0, 2), ran.err
+    assert (ran.exit_code, ran.out.count("matches the signed checkpoints")) == (0, 2), ran.err
     assert "arrived\t3\t33.00 USD\t32.70 USD\t20.01 EUR\n" in ran.out
     assert "arrived\t1\t11.00 EUR\t11.00 EUR\t10.00 USD\n" in ran.out
     assert "the payee refunded 5.00 EUR; the relayer owes 5.00 USD" in ran.out

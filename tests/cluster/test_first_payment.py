@@ -31,7 +31,7 @@ def cluster_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterat
 def test_the_printed_lines_lead_to_a_verified_receipt(run: Run) -> None:
     started = run("cluster", "up", "--nodes", "1", "--timeout-s", "200")
     assert started.exit_code == 0, started.err
-    assert "1 node runs in tallystick-cluster; node 1 leads." in started.out
+    assert "1 node is running in tallystick-cluster; node 1 leads." in started.out
     lines = [line for line in started.out.splitlines() if line.startswith("  tallystick ")]
     assert len(lines) <= 7
     for line in lines:
@@ -42,5 +42,5 @@ def test_the_printed_lines_lead_to_a_verified_receipt(run: Run) -> None:
     again = run("cluster", "up", "--timeout-s", "200")  # alice and bob already exist
     assert again.out.splitlines()[-1] == "  tallystick status"
     status = run("status", "--digest")
-    assert "1 of 1 nodes answer, node 1 leads. State digests agree" in status.out
+    assert "1 of 1 nodes respond, node 1 leads. State digests agree" in status.out
     assert "tallystick-cluster/tallystick.toml" in status.out

@@ -388,22 +388,22 @@ def _report(audited: AuditedSource) -> Report:
     }
     facts = [
         ("ledger", genesis.ledger_id.hex()),
-        ("time", f"{first} to {last} UTC, by the log"),
+        ("time", f"{first} to {last} UTC (log time)"),
         (
             "log",
             f"{found.blocks:,} blocks, {found.envelopes:,} envelopes, {found.records:,} records",
         ),
-        ("signatures", f"{found.signatures:,}, all good"),
+        ("signatures", f"{found.signatures:,}, all valid"),
         ("tree root", found.tree_root.hex()),
         ("state digest", found.state_digest.hex()),
     ]
     if found.compared:
         sizes = ", ".join(f"{size:,}" for size in found.compared)
-        facts.append(("signed", f"as nodes have signed it, at {sizes} envelopes"))
+        facts.append(("signed", f"matches the signed checkpoints at {sizes} envelopes"))
     for restoration in restorations:
-        when = f"operators decided that on {moment(restoration.time_ns)}"
+        when = f"approved by the operators on {moment(restoration.time_ns)}"
         facts.append(("restored", f"after record {restoration.last_sequence:,}; {when}"))
     for each, restoration in given_up:
         gone = counted(each.size - restoration.size, "envelope")
-        facts.append(("given up", f"{gone} that {each.name} covers"))
-    return Report(data, "Every record is as the rules say.", facts)
+        facts.append(("discarded", f"{gone} that {each.name} covers"))
+    return Report(data, "Audit passed: every record follows the rules.", facts)

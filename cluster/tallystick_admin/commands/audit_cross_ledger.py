@@ -76,9 +76,9 @@ def _summary(directions: Sequence[Direction]) -> str:
     )
     said = [f"{_count(sent, 'payment')} between the ledgers: {shown}."]
     if refunds := sum(len(each.refunds_due) for each in directions):
-        said.append(f"{_count(refunds, 'refund')} not yet passed on.")
+        said.append(f"{_count(refunds, 'refund')} not yet forwarded.")
     if others := sum(len(each.by_others) for each in directions):
-        said.append(f"{_count(others, 'fitting transfer')} not tied to a relayer.")
+        said.append(f"{_count(others, 'matching transfer')} not tied to a relayer.")
     if not_judged := sum(each.not_judged_count for each in directions):
         said.append(
             f"Not proved: {_count(not_judged, 'record')} beyond the other log; audit later logs."
@@ -107,13 +107,13 @@ class _DirectionPrinter:
             _heading(f"From {here} to {there}, through account {agent.account.hex()}")
             columns = ("", "payments>", f"held on {here}>", "charged>", f"for payees on {there}>")
             Table(columns, list(self._rows(agent))).print()
-        shorter = "Cannot be judged yet, the log of {} is shorter"
+        shorter = "Cannot be verified yet: the log of {} ends too early"
         self._list("Faults", direction.faults, self._payment)
         self._list("In progress", direction.having(Verdict.UNDER_WAY), self._payment)
         self._list(shorter.format(there), direction.having(Verdict.NOT_JUDGED), self._payment)
         elsewhere = f"{shorter.format(here)} or the hold is elsewhere"
         self._list(elsewhere, direction.without_hold, self._transfer)
-        untied = "Paid from an account that no capture ties to the agent"
+        untied = "Paid from an account that no capture ties to the relayer"
         self._list(untied, direction.by_others, self._transfer)
         self._list(f"Refunded on {there}, not yet on {here}", direction.refunds_due, self._refund)
 
@@ -177,7 +177,7 @@ class _DirectionPrinter:
 
     def _money(self, steps: int, unit: UnitId | None) -> str:
         if unit is None:
-            return f"{_count(steps, 'step')} (no such account)"
+            return f"{_count(steps, 'minor unit')} (no such account)"
         return format_amount(steps, *self._direction.units[unit])
 
 

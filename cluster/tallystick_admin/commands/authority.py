@@ -98,7 +98,7 @@ def add(
         nodes = _nodes(options, opened)
         certificate = new.public_bytes(Encoding.PEM)
         done = _each(nodes, lambda member: nodes.offer(member, [certificate]))
-    _report(options, done, "trusted", f"{directory} is trusted beside the present authority")
+    _report(options, done, "trusted", f"{directory} is trusted alongside the current CA")
     typer.echo(
         f"Wait at least {MEMBERS_EVERY_S / 60:.0f} minutes before `tallystick authority renew`, so "
         "that running clients learn of the new CA.",
@@ -139,7 +139,7 @@ def end(
         if not missing:
             _write(path, left)
     options.report(
-        {"missing_signatures": missing}, once_signed(missing, "The authority has ended.")
+        {"missing_signatures": missing}, once_signed(missing, "The old CA is no longer trusted.")
     )
 
 
@@ -195,7 +195,7 @@ def _require_all(done: dict[int, str]) -> None:
 
 def _report(options: Options, done: dict[int, str], word: str, summary: str) -> None:
     failed = [each for each, why in done.items() if why]
-    rest = f", but not by {len(failed)} of them: run this again later." if failed else "."
+    rest = f"; {len(failed)} failed. Run this again later." if failed else "."
     rows = [(str(raft_id), why or word) for raft_id, why in done.items()]
     options.report(
         {"nodes": [{"raft_id": each, "error": why or None} for each, why in done.items()]},

@@ -163,15 +163,15 @@ def _report(path: Path, genesis: Genesis) -> Report:
     facts = [
         ("origin", genesis.origin),
         ("operators", f"{len(genesis.operators)}; {_decide(genesis)}"),
-        ("rules", f"version {genesis.rules_version} at the beginning"),
+        ("rules", f"version {genesis.rules_version} at genesis"),
         *((f"node {node.raft_id}", node.ledger_key.hex()) for node in genesis.nodes),
         (
-            "references",
-            f"with --idempotency-key refused for {duration(genesis.reference_window_ns)}",
+            "idempotency keys",
+            f"kept for {duration(genesis.reference_window_ns)}",
         ),
-        ("envelopes live", f"up to {duration(genesis.max_lifetime_ns)}"),
-        ("holds live", f"up to {duration(genesis.hold_max_lifetime_ns)}"),
-        ("ended holds", f"known for {duration(genesis.hold_retention_ns)}"),
+        ("envelope lifetime", f"up to {duration(genesis.max_lifetime_ns)}"),
+        ("hold lifetime", f"up to {duration(genesis.hold_max_lifetime_ns)}"),
+        ("closed holds", f"kept for {duration(genesis.hold_retention_ns)}"),
     ]
     return Report(data, f"Ledger {genesis.ledger_id.hex()}", facts)
 
@@ -180,7 +180,7 @@ def _decide(genesis: Genesis) -> str:
     quorum = genesis.operator_quorum
     if quorum == 1 or not Rules.of(genesis.rules_version).operators_agree:
         return "each can act alone"
-    return f"{quorum} have to sign what concerns the ledger itself"
+    return f"{quorum} must sign each proposal"
 
 
 def _make(terms: Terms, nodes: Sequence[str]) -> Genesis:

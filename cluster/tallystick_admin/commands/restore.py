@@ -151,7 +151,9 @@ def restore(
         if nodes:
             _require_decided(found, notes, audited)
             _make(found, notes, nodes)
-            summary = f"Made {counted(len(nodes), 'node')}. Start them once all nodes are made."
+            summary = (
+                f"Restored {counted(len(nodes), 'node')}. Start them once all nodes are restored."
+            )
             data["warnings"] = warnings = _problems(found, nodes)
             summary += f" But first: {' '.join(warnings)}" if warnings else ""
     except (NodeError, LedgerError, OSError) as error:
@@ -234,9 +236,9 @@ def _survey(
             facts.append(("missing", f"record {each.sequence:,}, of {each.name}"))
         else:
             after = f"{counted(each.size - size, 'envelope')} after record {last:,}"
-            facts.append(("missing", f"{after}, by {each.name}"))
+            facts.append(("missing", f"{after}, according to {each.name}"))
     if not lost:
-        facts.append(("missing", "nothing that you have shown"))
+        facts.append(("missing", "nothing, according to the files provided"))
     return data, facts
 
 
@@ -246,7 +248,7 @@ def _state(found: Backup, notes: Sequence[Note], audited: Audited) -> str:
         return f"The backup is complete up to record {last:,}. Nothing was restored."
     if awaited := _awaited(found, notes[-1], audited):
         return f"{awaited}: `tallystick restore {found.storage} --decide`."
-    return f"It is decided: the ledger goes on after record {last:,}."
+    return f"Restore approved: the ledger continues after record {last:,}."
 
 
 def _awaited(found: Backup, note: Note, audited: Audited) -> str:
@@ -311,7 +313,7 @@ def _confirm(
     known = f", {counted(lost[-1].size - found.contents.tree.size, 'envelope')} at least" * bool(
         lost
     )
-    typer.confirm(f"Give up everything after record {last:,}{known}?", abort=True, err=True)
+    typer.confirm(f"Discard everything after record {last:,}{known}?", abort=True, err=True)
 
 
 def _decide(found: Backup, sign: Callable[[str], Note], at_ns: int) -> tuple[Note, ...]:
@@ -413,7 +415,7 @@ def _make(found: Backup, notes: Sequence[Note], directories: Sequence[Path]) -> 
     for directory, raft_id in zip(directories, raft_ids, strict=True):
         check_directory(directory, found, raft_id)
     total, written = sum(part.size_bytes for part in found.contents.parts) * len(directories), 0
-    with progress("making nodes") as advance:
+    with progress("restoring nodes") as advance:
 
         def on_written(size_bytes: int) -> None:
             nonlocal written

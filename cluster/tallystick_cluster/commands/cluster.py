@@ -100,7 +100,7 @@ def up(
         leader = manage.start_all(layout, timeout_s)
     report = _status(layout, with_digest=False)
     count = len(layout.nodes)
-    running = f"{count} nodes run" if count > 1 else "1 node runs"
+    running = f"{count} nodes are running" if count > 1 else "1 node is running"
     is_new = all(node.get("next_sequence") == 1 for node in report.data["nodes"])
     for old, new in ({} if as_json else moved).items():
         typer.echo(f"Another program uses {old}, so the cluster uses {new} now.")
@@ -234,7 +234,9 @@ def start(node: _Node, directory: _Directory = None, as_json: _Json = False) -> 
         layout = _layout(directory)
         process = manage.start_node(layout, node)
         answers = manage.wait_answer(layout, node)
-    said = f"Started node {node}." if answers else f"Node {node} has started and reads its log."
+    said = (
+        f"Started node {node}." if answers else f"Node {node} has started and is replaying its log."
+    )
     Report({"started": node, "pid": process.pid}, said).print(as_json=as_json)
 
 
@@ -262,8 +264,8 @@ def remove(node: _Node, directory: _Directory = None, as_json: _Json = False) ->
         smaller = remove_node(layout, node)
     Report(
         {"removed": node, "nodes": [each.raft_id for each in smaller.nodes]},
-        f"Node {node} has left: {len(smaller.nodes)} nodes vote. Nobody needs "
-        f"{layout.node_directory(node)} any more.",
+        f"Node {node} has left: {len(smaller.nodes)} nodes vote. "
+        f"{layout.node_directory(node)} is no longer needed.",
     ).print(as_json=as_json)
 
 
@@ -282,7 +284,7 @@ def replace(node: _Node, directory: _Directory = None, as_json: _Json = False) -
     raft_id, seconds = changed.nodes[-1].raft_id, time.monotonic() - began_s
     Report(
         {"removed": node, "added": raft_id, "seconds": round(seconds, 1)},
-        f"Node {raft_id} has taken the place of node {node} after {seconds:.1f} s.",
+        f"Node {raft_id} replaced node {node} after {seconds:.1f} s.",
     ).print(as_json=as_json)
 
 
@@ -317,8 +319,8 @@ def _status(layout: ClusterLayout, *, with_digest: bool) -> Report:
         nodes.append(entry)
     answering = [entry for entry in nodes if "role" in entry]
     leader = next((entry["raft_id"] for entry in answering if entry["role"] == "leader"), None)
-    led = "nobody leads" if leader is None else f"node {leader} leads"
-    summary = f"{len(answering)} of {len(nodes)} nodes answer, {led}."
+    led = "no leader" if leader is None else f"node {leader} leads"
+    summary = f"{len(answering)} of {len(nodes)} nodes respond, {led}."
     data: dict[str, Any] = {"directory": str(layout.directory), "leader": leader, "nodes": nodes}
     if with_digest:
         data["digests_agree"], verdict = compare_digests(answering, len(nodes))

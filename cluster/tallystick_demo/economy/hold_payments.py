@@ -141,7 +141,7 @@ class Requests(Act):
         self.told |= {
             "holds": f"sized at the 95th percentile or the worst case; {self.extended:,} of "
             f"{len(self.billed):,} were extended",
-            "refused at first": ", ".join(
+            "initially rejected": ", ".join(
                 f"{code} {count:,}" for code, count in self.tried_again.items()
             )
             or "nothing",

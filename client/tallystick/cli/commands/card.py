@@ -144,7 +144,7 @@ def _report_published(
     lines = sum(each.lines for each in made)
     dates = dict.fromkeys(format_instant(each.effective_from_ns) for each in made)
     facts = [("card", each.card.hex()) for each in made]
-    facts += [("ends then", each.supersedes.hex()) for each in made if each.supersedes != NO_CARD]
+    facts += [("supersedes", each.supersedes.hex()) for each in made if each.supersedes != NO_CARD]
     facts += [("left out", each) for each in left_out]
     facts += [("note", each) for each in notes]
     beside = {card.row.card: card for each in made for card in each.beside}
@@ -155,7 +155,7 @@ def _report_published(
             ("still in force", f"{card.row.card.hex()} of {card.provider}: {models}{more}")
         )
     cards = "1 card" if len(made) == 1 else f"{len(made)} cards"
-    news = "new" if new == len(made) else f"{new} new" if new else "published before"
+    news = "new" if new == len(made) else f"{new} new" if new else "already published"
     summary = f"{cards} ({news}) with {lines:,} prices of {provider}; from {', '.join(dates)}."
     if beside:
         summary += (

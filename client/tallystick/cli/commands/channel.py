@@ -174,7 +174,7 @@ def voucher(
         )
         written = opened.written(signed.cumulative, unit)
     if not options.as_json:  # stdout carries only the voucher, so that it can be piped
-        typer.echo(f"This voucher pays {written} in all.", err=True)
+        typer.echo(f"This voucher pays {written} in total.", err=True)
     options.report(_voucher_data(signed), signed.hex())
 
 
@@ -217,7 +217,7 @@ def redeem(
         if len(done) == 1 and (error := done[0].error) is not None:
             raise error
         received = _received(opened, done)
-        table = Table(("channel", "sum so far>", "result"), _rows(opened, done))
+        table = Table(("channel", "cumulative>", "result"), _rows(opened, done))
     refused = sum(not each.ok for each in done)
     options.report(
         {"redeemed": [_redeemed_data(each) for each in done], "refused": refused},
@@ -262,7 +262,7 @@ def close(options: Options, channel: _Channel) -> None:
         until = moment(row.closes_at_ns)
         did = f"Closing {channel_id.hex()}: the payee can still redeem until {until}"
     else:
-        did = f"Closed {channel_id.hex()}" + (f"; {back} went back" if back else "")
+        did = f"Closed {channel_id.hex()}" + (f"; {back} returned" if back else "")
     options.signed(receipt, f"{did}.", channel=channel_id)
 
 
@@ -290,7 +290,7 @@ def show(options: Options, channel: _Channel) -> None:
             **fields_of(row, "challenge_ns closes_at_ns status"),
         },
         f"{row.status.name}: it has paid {paid}; {rest} "
-        + ("left." if row.is_open else "went back."),
+        + ("left." if row.is_open else "returned."),
         [("channel key", row.key.hex()), ("payee", opened.book.account_name(row.payee_account))],
     )
 

@@ -141,7 +141,7 @@ def reprice(
         steps = posted.record.amount if isinstance(posted.record, Reprice) else new.amount
         back = posted.moved(Cause.REPRICE)
         rest = _written(opened, back, account) if back else "the rest"
-        did = f"Record {cited} costs {_written(opened, steps, account)} now; {rest} went back"
+        did = f"Record {cited} now costs {_written(opened, steps, account)}; {rest} refunded"
     options.posted(receipt, did, cited=cited, amount=str(steps))
 
 
@@ -209,7 +209,7 @@ def open_(
         )
         steps = amount_posted(opened.client, receipt, steps)
         asked = _written(opened, steps, account)
-    did = f"Asked for {asked} of record {cited}; the payee has {span(days, 'day')} to answer"
+    did = f"Disputed {asked} of record {cited}; the payee has {span(days, 'day')} to respond"
     options.posted(receipt, did, cited=cited, amount=str(steps))
 
 

@@ -198,9 +198,9 @@ def _offer(opened: Session, account: AccountId, payee: Introduction, route: Rout
     price, own = opened.written_for(route.price, account), opened.measure(offer.from_unit)
     exponent = 0 if own is None else own.exponent
     rate = Context(_RATE_DIGITS).divide(offer.gets * 10**exponent, offer.pays * 10**payee.exponent)
-    one = "step" if own is None else own.symbol
+    one = "minor unit" if own is None else own.symbol
     facts = [
-        ("agent", route.agent),
+        ("relayer", route.agent),
         ("payee gets", gets),
         ("rate", f"1 {one} = {rate.normalize():f} {payee.symbol}"),
         ("fee", opened.written_for(route.fee, account)),

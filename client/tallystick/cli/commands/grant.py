@@ -148,7 +148,7 @@ def _set_aside(
     amount, cap = (opened.written_for(steps, pool) for steps in amounts)
     party = opened.book.principal_name(grantee)
     did = f"Set {amount} of {opened.book.account_name(pool)} aside for {party}"
-    return f"{did}, at most {cap} a charge" if amounts[1] else did
+    return f"{did}, at most {cap} per charge" if amounts[1] else did
 
 
 @grant_app.command("claw-back")
@@ -208,7 +208,16 @@ def list_grants(
         }
         for state in listed
     ]
-    columns = ("grant", "sponsor", "grantee", "set aside>", "left>", "held>", "ratio>", "ends in>")
+    columns = (
+        "grant",
+        "sponsor",
+        "grantee",
+        "set aside>",
+        "left>",
+        "held>",
+        "ratio>",
+        "expires in>",
+    )
     options.report(
         {"grants": data},
         f"{counted(len(listed), 'grant')}.",

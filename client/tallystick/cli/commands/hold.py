@@ -292,7 +292,7 @@ def extend(
         written = opened.written_for(row.maximum, own)
     options.signed(
         receipt,
-        f"Up to {written} may be captured of {hold_id.hex()}.",
+        f"Up to {written} may be captured from hold {hold_id.hex()}.",
         hold=hold_id,
         maximum=str(row.maximum),
         expires_at_ns=row.expires_at_ns,
@@ -404,7 +404,7 @@ class _Charged:
             owed = opened.written_for(self.claimed, account)
             return f"Charged {written} so far, of which {owed} became a claim."
         rest = opened.written_for(self.row.rest, account)
-        return f"Captured {written} so far; {rest} {'went back' if final else 'left'}."
+        return f"Captured {written} so far; {rest} {'released' if final else 'left'}."
 
 
 @release_app.command()
@@ -420,7 +420,7 @@ def release(options: Options, hold: _Hold, reason: _Reason = 0) -> None:
         back = "" if row is None else opened.written_for(row.rest, row.payee_account)
     options.signed(
         receipt,
-        f"Released {hold_id.hex()}" + (f"; {back} went back." if back else "."),
+        f"Released {hold_id.hex()}" + (f"; {back} returned." if back else "."),
         hold=hold_id,
     )
 

@@ -250,10 +250,14 @@ def delegate(
         parent = keyring.key_named(opened.directory, under) if under else None
         receipt = opened.client.keys.delegate(public, parent)
         name = keyring.key_name(opened.directory, public)
-        place = f"is under {keyring.key_name(opened.directory, parent)}" if parent else "is alone"
+        place = (
+            f"is now delegated from {keyring.key_name(opened.directory, parent)}"
+            if parent
+            else "no longer has a parent key"
+        )
     options.signed(
         receipt,
-        f"The key {name} {place} now.",
+        f"The key {name} {place}.",
         key=public,
         parent=parent,
     )
@@ -330,7 +334,7 @@ def recovery(
     options.report(
         {"recovery": data},
         f"A new key replaces the OWNER keys at {moment(row.due_ns)}; cancel it with `key veto`.",
-        [("new key", row.key.hex()), ("begun by", row.recovery_key.hex())],
+        [("new key", row.key.hex()), ("started by", row.recovery_key.hex())],
     )
 
 
@@ -360,7 +364,9 @@ def veto(
                 )
             announced = row.key
         receipt = opened.client.keys.veto(announced)
-    options.signed(receipt, "Ended the recovery and revoked the key that began it.", key=announced)
+    options.signed(
+        receipt, "Cancelled the key recovery and revoked the key that started it.", key=announced
+    )
 
 
 def _state(row: KeyRow) -> str:

@@ -214,10 +214,10 @@ def _whose(opened: Session, target: LimitTarget, subject: bytes) -> str:
             return f"principal {opened.book.principal_name(PrincipalId(first))}"
         case LimitTarget.ACCOUNT:
             return f"account {name(AccountId(first))}"
-    return f"what {name(AccountId(second))} holds of {name(AccountId(first))}"
+    return f"holds for {name(AccountId(second))} on {name(AccountId(first))}"
 
 
 def _end(row: LimitRow, now_ns: int) -> str:
     if not row.ends_at_ns:
         return "-"
-    return "at the next spending" if row.is_over_at(now_ns) else moment(row.ends_at_ns)
+    return "at the next payment" if row.is_over_at(now_ns) else moment(row.ends_at_ns)

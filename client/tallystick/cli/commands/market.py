@@ -133,14 +133,14 @@ def _prices(
     if priced:
         units = {each.card.row.unit for each in priced}
         first = priced[0]
-        facts.append(("take it", _reserve_line(opened, first)))
+        facts.append(("to reserve", _reserve_line(opened, first)))
         written = opened.written(first.amount or 0, first.card.row.unit)
         summary = (
             f"{len(priced)} of {len(listing.offers)} offers priced for {usage}; the cheapest is "
             f"{first.model_text} of {first.provider} for {written}."
         )
         if len(units) > 1:
-            summary += f" Prices are in {len(units)} units, which are not compared: give --unit."
+            summary += f" Prices are in {len(units)} units, which are not compared: pass --unit."
     return Report(
         {
             "usage": usage,

@@ -44,7 +44,8 @@ def set_up(
             "made": work.made,
         },
         f"{counted(len(work.principals), 'principal')}, {counted(len(work.units), 'unit')}, "
-        f"{counted(len(work.accounts), 'account')}; {counted(len(work.made), 'step')} done now. "
+        f"{counted(len(work.accounts), 'account')}; {counted(len(work.made), 'step')} "
+        "completed in this run. "
         f"Keys are in {opened.directory / KEYS}.",
     )
 

@@ -79,7 +79,7 @@ def _report(file: MembersFile, history: History, summary: str) -> Report:
     data = {"voters": voters, "gone": gone, "steps": len(file.steps)}
     facts = [
         ("nodes", ", ".join(map(str, voters))),
-        ("left", ", ".join(map(str, gone)) or "none"),
-        ("changes", f"{counted(len(file.steps), 'change')}, each signed by the nodes before it"),
+        ("removed", ", ".join(map(str, gone)) or "none"),
+        ("changes", f"{counted(len(file.steps), 'change')}, each signed by the previous members"),
     ]
     return Report(data, summary, facts)

@@ -149,7 +149,7 @@ def give(
         names = opened.book.principal_name(party), opened.book.account_name(debit)
     options.signed(
         created.receipt,
-        f"{names[0]} may charge {names[1]} up to {written} in all and {at_once} at a time, for "
+        f"{names[0]} may charge {names[1]} up to {written} in total and {at_once} per charge, for "
         f"{span(days, 'day')}.",
         [("mandate", created.hex)],
         mandate=created.hex,

@@ -88,7 +88,7 @@ def close(options: Options, unit: _Unit) -> None:
         window = state.unit.open_window - 1
         net = opened.written(state.closed_moved, unit_id)
         gross = opened.written(state.closed_gross, unit_id)
-    summary = f"Closed window {window}: {gross} are owed, settling them moves {net}."
+    summary = f"Closed window {window}: gross debts {gross}, net settlement {net}."
     _print(options, receipt, summary, state)
 
 
@@ -105,7 +105,7 @@ def settle(options: Options, unit: _Unit) -> None:
         window = state.unit.open_window - 1
         net = opened.written(state.closed_moved, state.unit.settlement_unit)
     share = _ratio(state.closed_moved, state.closed_gross)
-    summary = f"Settled window {window}: {net} moved, {share} of what was owed."
+    summary = f"Settled window {window}: {net} moved, {share} of the gross debts."
     _print(options, receipt, summary, state)
 
 
@@ -153,7 +153,7 @@ def show(
         ]
         if state.waiting:
             closed = (state.closed_gross, state.closed_moved)
-            line = _window(opened, unit_id, "waits for settlement", closed, "to move")
+            line = _window(opened, unit_id, "awaiting settlement", closed, "to move")
             facts.append((f"window {state.waiting.window}", line))
         running = (state.open_gross, state.open_moved)
         line = _window(opened, unit_id, "open", running, "net")
@@ -216,7 +216,7 @@ def _positions(opened: Session, state: NettingState) -> Table:
             opened.written(running.due - running.owes, unit),
         )
 
-    columns = ("member", "status", "may owe>", "to settle>", "open>")
+    columns = ("member", "status", "debt limit>", "to settle>", "open>")
     return Table(columns, [row(member) for member in state.members])
 
 

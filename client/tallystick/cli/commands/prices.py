@@ -114,7 +114,7 @@ def models(
     ]
     names = sorted({line.model for line in lines})
     keys = ("model", "meter", "tier", "region", "above", "window", "price")
-    columns = ("model", "meter", "tier", "region", "above>", "window", "a million>")
+    columns = ("model", "meter", "tier", "region", "above>", "window", "per million>")
     Report(
         {
             "provider": provider,

@@ -157,12 +157,12 @@ def _describe_ledger_setting(record: Record | Raw) -> str:
     if isinstance(record, Zone):
         return f"publish version {record.version} of the time zone {record.name}"
     if isinstance(record, ReferenceWindow):
-        return f"refuse used references for {duration(record.window_ns)}, {record.cap:,} of each"
+        return f"keep idempotency keys for {duration(record.window_ns)}, cap {record.cap:,}"
     if isinstance(record, Quorum):
-        return f"let {counted(record.quorum, 'operator')} decide"
+        return f"set the quorum to {counted(record.quorum, 'operator')}"
     if isinstance(record, Authority):
-        what = "trust" if record.operation is AuthorityOperation.ADD else "end"
-        return f"{what} the TLS authority {record.certificate_hash.hex()}"
+        what = "trust" if record.operation is AuthorityOperation.ADD else "retire"
+        return f"{what} the certificate authority {record.certificate_hash.hex()}"
     return ""
 
 
@@ -173,8 +173,8 @@ def _node(opened: Session, record: Node) -> str:
     """
     done = f"{record.operation.name.lower()} node {record.raft_id}"
     if record.details is None:
-        return f"{done}, which may vote" if record.operation is NodeOperation.PROMOTE else done
-    votes = ", which may vote" if record.role is NodeRole.VOTER else ""
+        return f"{done} to voter" if record.operation is NodeOperation.PROMOTE else done
+    votes = ", as a voter" if record.role is NodeRole.VOTER else ""
     key = key_name(opened.directory, record.details.keys.ledger_key)
     return f"{done} at {record.details.addresses} with the ledger key {key}{votes}"
 

@@ -143,7 +143,7 @@ def exchange(
         offer = (
             f"This quote gives {opened.written_for(signed.give, accounts[0])} for "
             f"{opened.written_for(signed.take, accounts[1])}, up to "
-            f"{opened.written_for(signed.cap, accounts[0])} in all."
+            f"{opened.written_for(signed.cap, accounts[0])} in total."
         )
     _print(quote.hex(), _exchange_data(quote), offer, as_json=options.as_json)
 
@@ -221,7 +221,7 @@ def show(quote: _Quote, as_json: JsonOption = False) -> None:
         _data(read),
         f"Up to {read.signed.cap} minor units for {read.signed.beneficiary.hex()} until "
         f"{_end(read)}.",
-        table=Table(("model", "meter", "tier", "region", "price of a million>"), rows),
+        table=Table(("model", "meter", "tier", "region", "price per million>"), rows),
     ).print(as_json=as_json)
 
 
@@ -231,7 +231,7 @@ def check(quote: _Quote, as_json: JsonOption = False) -> None:
     read = _read(quote)
     read.verify()
     data = _exchange_data(read) if isinstance(read, ExchangeQuote) else _data(read)
-    Report(data, f"Signed by {read.signed.key.hex()}, good until {_end(read)}.").print(
+    Report(data, f"Signed by {read.signed.key.hex()}, valid until {_end(read)}.").print(
         as_json=as_json
     )
 

@@ -338,7 +338,7 @@ def _report(
         ("record", f"{receipt.sequence}  {kind}  {outcome.name}"),
         *phrase,
         *([] if usage is None else [("usage", usage.text)]),
-        ("time", f"{format_instant(receipt.timestamp_ns)} UTC, by the log"),
+        ("time", f"{format_instant(receipt.timestamp_ns)} UTC (log time)"),
         ("signer", signer),
         ("ledger", tree.origin),
         ("log", f"{tree.size} envelopes, cosigned by {signed}"),

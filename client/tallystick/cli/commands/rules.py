@@ -31,13 +31,13 @@ def show(profile: ProfileOption = None, as_json: JsonOption = False) -> None:
         state = opened.client.rules()
     following = state.version + 1
     old = [str(each.raft_id) for each in state.nodes if each.newest_rules_version < following]
-    follows = f"The ledger follows version {state.version} of the rules"
+    follows = f"The ledger uses rules version {state.version}"
     if state.silent:
         more = f"; these nodes are unreachable: {', '.join(state.silent)}."
     elif not old:
-        more = f", and all nodes know version {following}: `tallystick rules upgrade`."
+        more = f", and all nodes support version {following}: `tallystick rules upgrade`."
     elif len(old) < len(state.nodes):
-        more = f"; these nodes do not know version {following} yet: {', '.join(old)}."
+        more = f"; these nodes do not support version {following} yet: {', '.join(old)}."
     else:
         more = "."
     rows = [
@@ -83,8 +83,8 @@ def upgrade(
             if version <= rules.NEWEST
             else Report(
                 _data(state),
-                f"The ledger follows version {state.version} of the rules. This release knows no "
-                "newer one.",
+                f"The ledger uses rules version {state.version}. This is the newest that "
+                "this release supports.",
             )
         )
     options.print(report)
@@ -104,7 +104,7 @@ def references(
     """
     with options.session(sends=True) as opened:
         receipt = opened.client.rules.remember_references(days)
-    done = f"References with --idempotency-key are refused for {counted(days, 'day')} from now on."
+    done = f"Idempotency keys are now kept for {counted(days, 'day')}."
     options.signed(receipt, done, days=days)
 
 
@@ -124,7 +124,7 @@ def quorum(
     """
     with options.session(sends=True) as opened:
         receipt = opened.client.send(Quorum(operators))
-    done = f"{counted(operators, 'operator')} decide together from now on."
+    done = f"The quorum is now {counted(operators, 'operator')}."
     options.signed(receipt, done, quorum=operators)
 
 
@@ -151,8 +151,8 @@ def _change_over(opened: Session, file: Path | None, version: int, lost: frozens
     named = Lost(lost, tuple(approvals[lost])) if lost else NONE_LOST
     state = client.rules.upgrade(version, approvals[VERSION], lost=named)
     late = ", ".join(state.behind(version))
-    where = f"; not there yet: {late}." if late else f", on all {len(state.nodes)} nodes."
-    follows = f"The ledger follows version {version} of the rules{where}"
+    where = f"; not yet applied on: {late}." if late else f", on all {len(state.nodes)} nodes."
+    follows = f"The ledger uses rules version {version}{where}"
     if version < rules.NEWEST:
         again = "" if file is None else ", with a new file,"
         follows += f" Run the command again{again} for version {version + 1}."

@@ -199,7 +199,7 @@ def _report(info: EnvelopeInfo, names: Names, bills: Mapping[int, str], *, is_ra
         summary = f"Committed, but not executed: {info.refusal.details}"
     else:
         receipt = info.receipt
-        done = "all done" if receipt is None or receipt.ok else "some refused"
+        done = "all executed" if receipt is None or receipt.ok else "some rejected"
         if receipt is not None and receipt.missing_signatures and receipt.error() is None:
             done = f"waiting for {counted(receipt.missing_signatures, 'more operator')}"
         plural = "" if header.record_count == 1 else "s"

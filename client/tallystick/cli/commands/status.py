@@ -65,7 +65,7 @@ def status(
     facts, summary = [("profile", str(find_profile(options.profile) or "environment"))], ""
     window_ns = max((node["reference_window_ns"] for node in answering), default=0)
     if window_ns:
-        facts.append(("references", f"with --idempotency-key refused for {duration(window_ns)}"))
+        facts.append(("idempotency keys", f"kept for {duration(window_ns)}"))
     if digest:
         data["digests_agree"], summary = compare_digests(answering, len(nodes))
         facts += [(f"node {node['raft_id']}", node["state_digest"]) for node in answering]
@@ -75,7 +75,7 @@ def status(
         summary += f" Found {counted(len(problems), 'problem')}."
     options.report(
         data,
-        f"{len(answering)} of {len(nodes)} nodes answer, {_led(leader, answering)}.{summary}",
+        f"{len(answering)} of {len(nodes)} nodes respond, {_led(leader, answering)}.{summary}",
         [*facts, *_health_facts(health), *(("problem", each) for each in problems)],
         Table(
             ("node", "address", "role", "term>", "commit>", "next sequence>", "accounts>"),
@@ -154,7 +154,7 @@ def _led(leader: int | None, nodes: list[dict[str, Any]]) -> str:
     if leader is not None:
         return f"node {leader} leads"
     latest = max(nodes, key=lambda node: int(node["term"]))
-    return f"node {latest['leader']} is their leader" if latest["leader"] else "nobody leads"
+    return f"node {latest['leader']} is their leader" if latest["leader"] else "no leader"
 
 
 def compare_digests(nodes: list[dict[str, Any]], node_count: int) -> tuple[bool | None, str]:

@@ -297,7 +297,7 @@ def room_for_keys(opened: Session) -> list[tuple[str, str]]:
     if count < _MANY_KEYS:
         return []
     advice = "revoke those that you do not need, and see the keys guide for the limits"
-    return [("keys so far", f"{count}, ended ones included: {advice}")]
+    return [("key count", f"{count}, including revoked and expired keys: {advice}")]
 
 
 def _without_repeated_unit(words: Sequence[str]) -> str:
@@ -312,7 +312,7 @@ def _without_repeated_unit(words: Sequence[str]) -> str:
 
 def _in_steps(steps: int, unit: UnitId | None) -> str:
     of_unit = "" if unit is None else f" of unit {unit.hex()}"
-    return f"{steps} smallest step{'' if steps == 1 else 's'}{of_unit}"
+    return f"{steps} minor unit{'' if steps == 1 else 's'}{of_unit}"
 
 
 def _confirm_minor_units(steps: int, unit: UnitId | None, measure: Measure | None) -> None:
@@ -330,11 +330,11 @@ def _confirm_minor_units(steps: int, unit: UnitId | None, measure: Measure | Non
         symbol, exponent = measure.symbol, measure.exponent
         whole = format_amount(steps * 10**exponent, symbol, exponent)
         meaning = (
-            f"{steps} step{'' if steps == 1 else 's'} = {format_amount(steps, symbol, exponent)}; "
-            f"for {whole} write {steps} {symbol}."
+            f"{steps} minor unit{'' if steps == 1 else 's'} = "
+            f"{format_amount(steps, symbol, exponent)}; for {whole} write {steps} {symbol}."
         )
     if _is_terminal(sys.stdin) and _is_terminal(sys.stdout):
-        typer.confirm(f"{meaning}\nGo on with {steps} steps?", abort=True, err=True)
+        typer.confirm(f"{meaning}\nContinue with {steps} minor units?", abort=True, err=True)
     else:
         typer.echo(meaning, err=True)
 
