@@ -37,6 +37,11 @@ class Housekeeping:
         self._latest: dict[AccountId, Collection] = {}
         self._problems: dict[tuple[str, object], str] = {}
 
+    async def start(self) -> None:
+        """Finds the providers that have left, before any call is routed."""
+        providers = self._service.catalog.providers.values()
+        await asyncio.gather(*(self._try(self._check_key, each) for each in providers))
+
     async def run(self) -> None:
         jobs = [(self._check_key, limits.PROVIDER_CHECK_S), (self._cards, limits.CARD_CHECK_S)]
         if self._collects:

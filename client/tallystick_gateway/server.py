@@ -172,6 +172,7 @@ async def open_service(
         stack.enter_context(metrics.serving(settings.metrics, service.metrics.registry))
     publishes = worker.index == 0 and not replicas.is_replica(directory)
     housekeeping = Housekeeping(service, collects=worker.index == 0, publishes=publishes)
+    await housekeeping.start()
     jobs = reloader.run, service.monitor.run, housekeeping.run
     for job in (*jobs, state.poll_forever, state.write_conversations):
         _run_in_background(stack, job())
