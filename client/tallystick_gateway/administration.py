@@ -134,12 +134,12 @@ class Administration:
         own = await self._client.accounts.get(self._settings.account)
         if own is None or file.name == self._settings.name:
             raise NameTaken(f"The name {file.name} belongs to the gateway's own provider.")
+        signer = file.signer(file.meter_key)
         for seed, scope in ((file.meter_key, Scope.METER), (file.price_key, Scope.PRICE)):
-            if seed and await self._scope_of(file.signer(seed)) is not scope:
+            if seed and await self._scope_of(file.signer(seed), signer) is not scope:
                 raise _refused(
                     file, f"its {scope.name.lower()}_key is no valid {scope.name} key of it"
                 )
-        signer = file.signer(file.meter_key)
         row = await self._client.accounts.get(file.account_id, signer=signer)
         if row is None or row.owner != signer.principal or row.account == own.account:
             raise _refused(file, "its account is not its own")
@@ -173,9 +173,9 @@ class Administration:
             **{name: self._decimal(amount) for name, amount in amounts.items()},
         }
 
-    async def _scope_of(self, signer: Signer) -> Scope | None:
+    async def _scope_of(self, signer: Signer, reader: Signer) -> Scope | None:
         try:
-            (row,) = await self._client.rows.get(KeyRow, [signer.public_key], signer=signer)
+            (row,) = await self._client.rows.get(KeyRow, [signer.public_key], signer=reader)
         except AccessDenied:
             return None
         return row.scope if row is not None and row.principal == signer.principal else None
@@ -212,8 +212,15 @@ def revoke_key(keys: ApiKeys, name: str) -> tuple[ApiKey, Signer | None]:
     return key, None if keys.is_spend_key_used(key) else keys.signer(key)
 
 
-def set_discount(keys: ApiKeys, settings: Settings, name: str, percent: str) -> int:
-    """Gives an API key a discount, and returns it in basis points.
+def set_discount(
+    keys: ApiKeys,
+    settings: Settings,
+    name: str,
+    percent: str,
+    restrictions: Restrictions | None = None,
+) -> int:
+    """Gives an API key a discount, and returns it in basis points. `restrictions` are those that
+    the key is about to get.
 
     Raises:
         InvalidArgument: It is invalid, or a rate card prices a model that the key can call.
@@ -223,7 +230,7 @@ def set_discount(keys: ApiKeys, settings: Settings, name: str, percent: str) -> 
         raise InvalidArgument(
             f"Invalid discount: {percent}.", advice="Expected a percentage below 100."
         )
-    key = keys.get(name)
+    key = replace(keys.get(name), **(restrictions or Restrictions()).model_dump(exclude_unset=True))
     sold = [(model, route, route.provider or settings.name) for model, route in settings.upstreams]
     for file in (each.file for each in Members(keys.database).all() if not each.is_removed):
         sold += [(model, route, file.name) for model, route in file.routes.items()]

@@ -11,6 +11,7 @@ database when it is opened.
 import hashlib
 import json
 import logging
+import re
 import time
 from collections.abc import Iterable
 from contextlib import suppress
@@ -25,17 +26,19 @@ from tallystick import AccountId, MandateId, PrincipalId, Signer, SigningKey, re
 from tallystick.environment import MACHINE
 from tallystick.texts.address_book import require_name
 from tallystick.texts.settings_files import Section
-from tallystick.texts.text_files import locked, read_json, write_text
+from tallystick.texts.text_files import locked, read_json, read_text, write_text
 from tallystick_gateway.billing.payer import Payer
+from tallystick_gateway.directory import is_in_use
 from tallystick_gateway.errors import ConfigurationError, NameTaken, NotFound
-from tallystick_gateway.settings import Name
-from tallystick_gateway.store.database import Change, Database
-from tallystick_gateway.store.schema import API_KEYS, CUSTOMERS
+from tallystick_gateway.settings import FILE_NAME, Name
+from tallystick_gateway.store.database import URL_VARIABLE, Change, Database
+from tallystick_gateway.store.schema import API_KEYS, CUSTOMERS, STATE
 
 _LOG: Final = logging.getLogger("tallystick.gateway")
 PREFIX: Final = "sk-tally-"
 _OLD_FILE: Final = "api-keys.json"
 _OLD_DIRECTORY: Final = "spend-keys"
+_ACCOUNT: Final = re.compile('^account = "([0-9a-f]{32})"', re.MULTILINE)  # as `init` writes it
 _SECRET_BYTES: Final = 32
 _TAG_BYTES: Final = 16
 
@@ -109,7 +112,10 @@ class ApiKeys:
             ConfigurationError: The database's settings or an old key file are invalid.
         """
         self.database = database or Database(Path(directory))
-        if (path := Path(directory) / _OLD_FILE).exists():
+        path = Path(directory) / _OLD_FILE
+        if self.database.is_remote or path.exists():
+            self._check_directory(path.parent)
+        if path.exists():
             with locked(path):
                 self._import(path)
 
@@ -283,6 +289,25 @@ class ApiKeys:
             customers = [{each: row[each] for each in CUSTOMERS.c.keys()} for row in rows]  # noqa: SIM118
             add = self.database.insert(CUSTOMERS).on_conflict_do_nothing()
             change.connection.execute(add, customers)
+
+    def _check_directory(self, directory: Path) -> None:
+        """Prevents moving or adding keys to another gateway's database, and taking the key files
+        from a running gateway of an earlier release.
+        """
+        with self.database.connect() as connection:
+            bound = connection.execute(select(STATE.c.account)).scalar_one()
+        if bound is None and is_in_use(directory) and (directory / _OLD_FILE).exists():
+            raise ConfigurationError(
+                f"A gateway of an earlier release is running in {directory}.",
+                advice="Restart it with this release first.",
+            )
+        if bound and self.database.is_remote and (directory / FILE_NAME).exists():
+            own = _ACCOUNT.search(read_text(directory / FILE_NAME))
+            if own and own[1] != bound:
+                raise ConfigurationError(
+                    f"The database belongs to another gateway than the one in {directory}.",
+                    advice=f"Correct --dir, or {URL_VARIABLE}.",
+                )
 
     def _import(self, path: Path) -> None:
         """Moves the keys of an earlier release into the database. A key that cannot be moved stays

@@ -20,6 +20,16 @@ def other_journals(directory: Path) -> list[Path]:
     return [x for x in directory.glob(f"{_JOURNAL}-*") if x.name.partition("-")[2].isdigit()]
 
 
+def is_in_use(directory: Path) -> bool:
+    """Whether a gateway has locked a directory."""
+    try:
+        with (directory / _LOCK).open("rb") as file:
+            fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
+    except OSError as error:
+        return isinstance(error, BlockingIOError)
+    return False
+
+
 def lock_directory(directory: Path, *, was_moved: bool = False) -> int:
     """Locks a gateway's directory until the returned file descriptor is closed.
 

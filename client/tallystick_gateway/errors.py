@@ -128,8 +128,10 @@ class UpstreamError(ApiError):
 
     @property
     def is_about_request(self) -> bool:
-        """Whether the request is at fault, so that another server would refuse it too."""
-        return self.status in {400, 413, 422}
+        """Whether the request is at fault, so that another server would refuse it too. Another one
+        may have a longer context.
+        """
+        return self.status in {400, 413, 422} and self.code != "context_length_exceeded"
 
 
 def invalid_request(param: str | None, message: str, code: str = "invalid_value") -> ApiError:

@@ -5,6 +5,7 @@ commission, and publishing rate cards for long price lists.
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from functools import partial
 from typing import Final
 
@@ -18,7 +19,7 @@ from tallystick import (
 )
 from tallystick_gateway import limits
 from tallystick_gateway.billing.commission import Collection, collect
-from tallystick_gateway.errors import DatabaseUnavailable, log_bug
+from tallystick_gateway.errors import DatabaseUnavailable, NotFound, log_bug
 from tallystick_gateway.providers import Members
 from tallystick_gateway.routing.catalog import Provider
 from tallystick_gateway.service import Service
@@ -49,11 +50,14 @@ class Housekeeping:
         await asyncio.gather(*(self._repeat(job, every_s) for job, every_s in jobs))
 
     async def _repeat(self, job: Callable[[Provider], Awaitable[None]], every_s: float) -> None:
-        while True:
-            providers = [
-                x for x in self._service.catalog.providers.values() if not x.payee.has_left
-            ]
-            await asyncio.gather(asyncio.sleep(every_s), *(self._try(job, x) for x in providers))
+        """Runs a job for each provider in a task of its own, so that none delays the others."""
+        running: dict[Provider, asyncio.Task[None]] = {}
+        async with asyncio.TaskGroup() as tasks:
+            while True:
+                for each in self._service.catalog.providers.values():
+                    if each not in running or running[each].done():
+                        running[each] = tasks.create_task(self._try(job, each))
+                await asyncio.sleep(every_s)
 
     async def _try(self, job: Callable[[Provider], Awaitable[None]], provider: Provider) -> None:
         try:
@@ -61,6 +65,8 @@ class Housekeeping:
         except (ConnectionFailed, NoLeader, DatabaseUnavailable):
             pass  # reported elsewhere
         except TallystickError as error:
+            if isinstance(error, AccessDenied) and provider.member and provider.member.is_removed:
+                provider.payee.has_left = True
             self._report(provider, job, str(error))
         except Exception as error:  # noqa: BLE001 - the next round must still come
             log_bug(error)
@@ -71,22 +77,31 @@ class Housekeeping:
         self._problems[provider.name, topic] = problem
 
     async def _check_key(self, provider: Provider) -> None:
-        """Stops routing to a provider whose key is revoked: the hub could not end its holds."""
-        payee = provider.payee
-        if provider.member is not None and not provider.member.is_removed:
-            try:
-                await self._client.accounts.get(payee.account, signer=payee.signer)
-            except AccessDenied:
-                # If the hub's own key is denied too, the cause is elsewhere, and this raises.
-                await self._client.accounts.get(self._service.catalog.own.payee.account)
-                payee.has_left = True
-                _LOG.warning("The provider %s has left: its key is revoked.", provider.name)
+        """Removes a provider that has overcharged, or has revoked its key: the hub could not end
+        its holds.
+        """
+        payee, member = provider.payee, provider.member
+        if member is None or member.is_removed:
+            return
+        try:
+            row = await self._client.accounts.get(payee.account, signer=payee.signer)
+            provider.is_frozen = row is None or row.is_frozen
+        except AccessDenied:
+            # If the hub's own key is denied too, the cause is elsewhere, and this raises.
+            await self._client.accounts.get(self._service.catalog.own.payee.account)
+            payee.has_left = True
+        if payee.has_left or payee.has_overcharged:
+            reason = "has revoked its key" if payee.has_left else "has overcharged a customer"
+            with suppress(NotFound):  # another worker was faster
+                members = Members(self._state.keys.database)
+                await self._state.run(partial(members.remove, provider.name, member.file.account))
+                _LOG.warning("The provider %s is removed: it %s.", provider.name, reason)
 
     async def _collect(self, provider: Provider) -> None:
         member, service, account = provider.member, self._service, provider.payee.account
         fee_card = member and member.file.fee_card_id
         card = fee_card and await self._client.cards.read(fee_card)
-        if not (member and card):
+        if not (member and card) or provider.payee.has_left:
             return
         totals, own = (
             (self._latest.get(account) or member).totals,
@@ -110,7 +125,7 @@ class Housekeeping:
 
     async def _cards(self, provider: Provider) -> None:
         quotes, database = provider.quotes, self._state.keys.database
-        if quotes is None or quotes.has_cards is not None:
+        if quotes is None or quotes.has_cards is not None or not provider.is_selling:
             return
         providers = self._service.catalog.providers.values()
         count = sum(each.quotes.count for each in providers if each.quotes)

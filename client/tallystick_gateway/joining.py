@@ -4,9 +4,9 @@
     file = join_hub(client, "lab-a", hub.principal, routes, unit="USD", commission="2", owner=lab)
     leave_hub(client, file, owner=lab)
 
-A provider keeps its OWNER key. The hub gets a METER key, which can charge customers for the
-provider and refund them up to a limit, and a mandate for the commission. It can move no other
-money.
+A provider keeps its OWNER key. The hub gets a mandate for the commission, and a METER key. That key
+is valid for all accounts of the provider's principal, so a provider should use a principal of its
+own for each hub: see docs/operations/security.md.
 """
 
 import time

@@ -66,6 +66,12 @@ USUAL_OUTPUT_TOKENS: Final = 500
 PROMPT_CACHE_S: Final = 600.0
 # The pause between writes of conversations to the database.
 CONVERSATION_BATCH_S: Final = 0.05
+# A hub trusts the counts of a joined provider only so far: a hold grows to at most this many times
+# its first amount. A hold that is this many times dearer than the input and output prices suggest
+# counts against the provider's rank.
+MAX_HOLD_FACTOR: Final = 4
+# Distinct servers of one provider. `/health` asks all of them.
+MAX_PROVIDER_SERVERS: Final = 32
 # How often a hub checks that a provider's key is valid, and collects its commission. Each
 # collection uses one of the hub's idempotency keys, of which it has about 11 a second.
 PROVIDER_CHECK_S: Final = 2.0
@@ -77,7 +83,7 @@ COMMISSION_EVERY_S: Final = 30.0
 DATABASE_TIMEOUT_S: Final = 4.0
 # How long a writer waits for SQLite's lock. Importing or encrypting many keys holds it for seconds.
 DATABASE_LOCK_S: Final = 60.0
-DATABASE_THREADS: Final = 4
+DATABASE_THREADS: Final = 2
 # Anybody can send unknown API keys, so only so many are looked up at once.
 MAX_KEY_LOOKUPS: Final = 1_000
 # Requests per API key and minute for its balance, calls and receipts, which read the ledger.

@@ -4,6 +4,7 @@ A provider file is JSON, and is secret: it has a METER key of the provider, with
 charges for the provider's calls. The hub stores it encrypted in its database.
 """
 
+import json
 from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Annotated, Any, Final, Literal, Self
@@ -15,6 +16,7 @@ from tallystick import AccountId, CardId, PrincipalId, Signer, SigningKey
 from tallystick.statements.commission import Totals
 from tallystick.texts.settings_files import Section, checked
 from tallystick.texts.text_files import read_json
+from tallystick_gateway import limits
 from tallystick_gateway.errors import ConfigurationError, NameTaken, NotFound
 from tallystick_gateway.settings import Name, Route
 from tallystick_gateway.store.database import Database
@@ -25,7 +27,8 @@ _Seed = Annotated[str, Field(pattern="^[0-9a-f]{64}$")]
 # Route settings that would read the hub's environment or disk, or change how the hub routes.
 _HUB_ONLY: Final = frozenset(
     """
-    answer_timeout_s first_token_timeout_s order provider secret_variable tokenizer upstreams
+    answer_timeout_s finish_abandoned first_token_timeout_s order provider secret_variable tokenizer
+    upstreams
     """.split()  # noqa: SIM905 - one name per line would hide the code
 )
 
@@ -65,6 +68,10 @@ class ProviderFile(Section):
         for model, route in routes.items():
             if names := sorted(route.model_dump(exclude_defaults=True).keys() & _HUB_ONLY):
                 raise ValueError(f"{model!r} sets {names[0]}, which only the hub may set")
+            if not route.upstream:
+                raise ValueError(f"{model!r} has no upstream")
+        if len({route.upstream for route in routes.values()}) > limits.MAX_PROVIDER_SERVERS:
+            raise ValueError(f"must have at most {limits.MAX_PROVIDER_SERVERS} upstreams")
         return routes
 
     @model_validator(mode="after")
@@ -132,6 +139,7 @@ class Members:
         Raises:
             ConfigurationError: Another provider has the name, or the fee card has changed.
         """
+        checked(ProviderFile, json.loads(file.encode()), file.name)  # or no worker could read it
         with self._database.change() as change:
             for known in (each for each in self.all() if each.file.account == file.account):
                 if known.file.fee_card != file.fee_card:
@@ -155,10 +163,13 @@ class Members:
                 insert.on_conflict_do_update(index_elements=["account"], set_=row)
             )
 
-    def remove(self, name: str) -> None:
-        """Stops routing to a provider. Its running calls finish and are charged."""
+    def remove(self, name: str, account: str | None = None) -> None:
+        """Stops routing to a provider, if given only the one with this account. Its running calls
+        finish and are charged.
+        """
         with self._database.change() as change:
             update = PROVIDERS.update().where(PROVIDERS.c.name == name, ~PROVIDERS.c.is_removed)
+            update = update.where(PROVIDERS.c.account == account) if account else update
             update = update.values(is_removed=True, revision=change.revision)
             if not (name.isprintable() and change.connection.execute(update).rowcount):
                 raise NotFound(f"Provider {name} not found.")

@@ -13,7 +13,7 @@ from typing import Final
 
 from tallystick import TallystickError
 from tallystick_gateway import limits, replicas
-from tallystick_gateway.errors import DatabaseUnavailable
+from tallystick_gateway.errors import DatabaseUnavailable, log_bug
 from tallystick_gateway.providers import Member, Members
 from tallystick_gateway.service import Service
 from tallystick_gateway.settings import FILE_NAME, Route, Settings
@@ -81,6 +81,8 @@ class Reloader:
             except TallystickError as error:
                 if checks % _RETRY_EVERY == 0:
                     _LOG.error("Changes in the database are not applied: %s", error)
+            except Exception as error:  # noqa: BLE001 - later changes must still apply
+                log_bug(error)
             stamp = self._file_stamp()
             if stamp != self._stamp or (self._problem and checks % _RETRY_EVERY == 0):
                 self._stamp = stamp

@@ -45,6 +45,7 @@ from tallystick_gateway.service import Service
 from tallystick_gateway.settings import Settings
 from tallystick_gateway.shared_state import SharedState
 from tallystick_gateway.store.database import Database
+from tallystick_gateway.store.encryption import SECRET_FILE, SECRET_VARIABLE
 from tallystick_gateway.upstream import Upstreams
 from tallystick_gateway.workers import LISTEN_ADVICE, Supervisor, Worker, receive_orders, report
 from tallystick_gateway.x402 import X402
@@ -137,9 +138,7 @@ async def open_service(
     if worker.socket is None:
         stack.callback(os.close, lock_directory(directory, was_moved=releases))
     database = await asyncio.to_thread(Database, directory, settings.database)
-    keys = await asyncio.to_thread(ApiKeys, directory, database=database)
-    state = SharedState(keys, is_shared=database.is_remote or worker.count > 1)
-    stack.callback(state.close)
+    stack.callback(database.close)
     client = await stack.enter_async_context(
         AsyncClient.from_profile(
             settings.profile,
@@ -148,7 +147,12 @@ async def open_service(
         )
     )
     own, unit = await _own_provider(client, settings)
-    await state.run(partial(database.bind, own.payee.account.hex()))
+    await asyncio.to_thread(database.bind, own.payee.account.hex())
+    if os.environ.get(SECRET_VARIABLE) and (directory / SECRET_FILE).exists():
+        _LOG.warning("The file `secret` is still in use. Run `tallystick gateway rotate-secret`.")
+    keys = await asyncio.to_thread(ApiKeys, directory, database=database)
+    state = SharedState(keys, is_shared=database.is_remote or worker.count > 1)
+    stack.callback(state.close)
     await state.poll()
     reports_holds = (await client.status()).rules_version >= _LIMITS_REPORT_HOLDS
     queue = WaitQueue(limits_report_holds=reports_holds, is_shared=state.is_shared)

@@ -22,6 +22,7 @@ from tallystick import (
     Unpriced,
     Usage,
 )
+from tallystick.prices.meters import Group
 from tallystick_gateway import limits, refusals
 from tallystick_gateway.api_keys import hash_of
 from tallystick_gateway.apis.base import Api, Request
@@ -47,6 +48,7 @@ from tallystick_gateway.x402 import ANONYMOUS, X402
 _LOG: Final = logging.getLogger("tallystick.gateway")
 # A provider's prices are missing or unusable. Its own choices can cause either.
 _NO_PRICES: Final = (Unpriced, InvalidArgument)
+_DAY_S: Final = 86_400  # longer than any ledger accepts an envelope
 
 
 class PaymentRequired(ApiError):  # noqa: N818 - the name of the status
@@ -218,11 +220,13 @@ class Service:
         for upstream in plan.candidates:
             with suppress(*_NO_PRICES):
                 pricing = await self._pricing(upstream, plan.caller)
-                prices = pricing.per_million(request.prompt_bound()) if ceilings else {}
-                if any(x > max(1, ceilings.get(meter.group, x)) for meter, x in prices.items()):
+                if _is_above(pricing, request, ceilings):
                     is_too_high = True
                 else:
-                    costs[upstream] = pricing.bill(usage, now_ns)[0]
+                    surcharge = (
+                        0 if upstream.provider.payee.is_own else _surcharge(pricing, request)
+                    )
+                    costs[upstream] = pricing.bill(usage, now_ns)[0] + surcharge
         if is_too_high and not costs:
             raise refusals.no_match("provider.max_price", "is within the price ceiling")
         if costs:  # otherwise the hold reports what is missing
@@ -268,12 +272,14 @@ class Service:
 
     async def _hold(self, plan: Plan, prompt_tokens: int) -> Hold:
         request, caller, upstream = plan.request, plan.caller, plan.upstream
-        payee, payment = upstream.provider.payee, caller.payment
+        payee = upstream.provider.payee
         if not upstream.provider.is_selling:  # since the request was parsed
             raise refusals.no_provider()
         if caller.payer is not None:
             try:
                 pricing = await self._pricing(upstream, caller)
+                if _is_above(pricing, request, plan.preferences.max_prices):  # since it was ranked
+                    raise refusals.no_price()
                 return await self._reserve(request, caller.payer, payee, pricing, prompt_tokens)
             except CardRefused as error:  # the cached card has ended
                 if upstream.prices is not None and upstream.provider.quotes is not None:
@@ -284,6 +290,11 @@ class Service:
                     at_ns = error.receipt.timestamp_ns
                     pricing = await upstream.provider.cards.pricing_at(upstream.sold_as, at_ns)
                 return await self._reserve(request, caller.payer, payee, pricing, prompt_tokens)
+        return await self._accept_payment(plan, prompt_tokens)
+
+    async def _accept_payment(self, plan: Plan, prompt_tokens: int) -> Hold:
+        request, caller, upstream = plan.request, plan.caller, plan.upstream
+        payee, payment = upstream.provider.payee, caller.payment
         if payment is None or self.x402 is None:
             raise refusals.payment_required(
                 "payment_required", "Missing payment. Send an API key, or pay by x402."
@@ -291,7 +302,8 @@ class Service:
         pricing = await self._pricing(upstream, caller)
         self.x402.check(payment, pricing, pricing.maximum(prompt_tokens, request.output_bound))
         claim = f"payment {payment.hold.hex()}"
-        if not await self.state.claim(claim, 2 * limits.HOLD_LIFE_S):
+        valid_s = min(payment.valid_until_ns / 1e9 - time.time(), _DAY_S)
+        if not await self.state.claim(claim, valid_s + limits.HOLD_LIFE_S):
             raise PaymentRefused(PAYMENT_IN_USE)
         try:
             return await self.holds.accept(payment, payee, pricing)
@@ -406,6 +418,24 @@ class Service:
         discount = caller.payer.discount
         by_card = None if discount else quotes.card_pricing(prices)
         return by_card or quotes.pricing(prices, caller.principal, discount)
+
+
+def _is_above(pricing: Pricing, request: Request, ceilings: Mapping[Group, int]) -> bool:
+    """Whether any meter is dearer than the ceiling of its group. A quote's "free" is 1."""
+    prices = pricing.per_million(request.prompt_bound()) if ceilings else {}
+    return any(price > max(1, ceilings.get(meter.group, price)) for meter, price in prices.items())
+
+
+def _surcharge(pricing: Pricing, request: Request) -> int:
+    """Returns by how much a request's hold exceeds what the plain prices can explain.
+
+    Otherwise a provider could win each call with low prices for input and output, and then report a
+    meter or a length whose price is huge.
+    """
+    prompt, output, prices = request.prompt_bound(), request.output_bound, pricing.per_million()
+    counts = {Meter.INPUT: prompt, Meter.OUTPUT: output, Meter.REQUEST: 1}
+    plain = sum(prices.get(meter, 0) * count for meter, count in counts.items()) // 1_000_000 + 1
+    return max(0, pricing.maximum(prompt, output) - limits.MAX_HOLD_FACTOR * plain)
 
 
 def _may_differ_by_provider(error: TallystickError) -> bool:

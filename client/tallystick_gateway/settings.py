@@ -185,6 +185,10 @@ class Route(Section):
         parts = urlsplit(text)
         if parts.scheme not in {"http", "https"} or not parts.hostname or not text.isprintable():
             raise ValueError("must be an address such as http://127.0.0.1:8000/v1")
+        try:
+            _ = parts.hostname.encode("idna"), parts.port
+        except ValueError:
+            raise ValueError("has an invalid host name or port") from None
         if parts.query or parts.fragment or parts.username is not None:
             raise ValueError("must not contain a query or credentials; use secret_variable instead")
         return text.rstrip("/")

@@ -47,7 +47,9 @@ class SharedState:
         self.revision = self.providers_revision = -1
         self._database = keys.database
         self._threads = ThreadPoolExecutor(limits.DATABASE_THREADS, "database")
-        self._poll_thread = ThreadPoolExecutor(1, "database-poll")  # never behind other queries
+        # A flood of unknown API keys must delay neither other queries nor the poll.
+        self._lookup_threads = ThreadPoolExecutor(limits.DATABASE_THREADS, "database-keys")
+        self._poll_thread = ThreadPoolExecutor(1, "database-poll")
         self._lookups = 0
         self._cache: OrderedDict[str, tuple[ApiKey, Payer]] = OrderedDict()  # by hash
         self._conversations: OrderedDict[str, tuple[str, int]] = OrderedDict()
@@ -55,9 +57,8 @@ class SharedState:
         self._has_unwritten = asyncio.Event()
 
     def close(self) -> None:
-        for threads in (self._threads, self._poll_thread):
+        for threads in (self._threads, self._lookup_threads, self._poll_thread):
             threads.shutdown(wait=False, cancel_futures=True)
-        self._database.close()
 
     async def run(self, work: Callable[[], _T], threads: ThreadPoolExecutor | None = None) -> _T:
         """Runs blocking database work in a thread.
@@ -83,7 +84,9 @@ class SharedState:
         revision = self.revision
         self._lookups += 1
         try:
-            found = await self.run(partial(self.keys.find, API_KEYS.c.hash == hashed))
+            found = await self.run(
+                partial(self.keys.find, API_KEYS.c.hash == hashed), self._lookup_threads
+            )
         except ConfigurationError as error:
             _LOG.error("Cannot read an API key: %s", error)
             raise DatabaseUnavailable("The gateway cannot read this API key.") from None

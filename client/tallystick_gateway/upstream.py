@@ -27,7 +27,7 @@ from tallystick_gateway.json_codec import Json, as_object, dumps, objects_in, pa
 from tallystick_gateway.settings import Route
 
 _LOG: Final = logging.getLogger("tallystick.gateway")
-NETWORK_ERRORS: Final = (aiohttp.ClientError, OSError)
+NETWORK_ERRORS: Final = (aiohttp.ClientError, OSError, UnicodeError)  # the last for host names
 _LOOPBACK: Final = frozenset({"127.0.0.1", "localhost", "::1"})
 _CAP_NAMES: Final = ("max_tokens", "max_completion_tokens")
 _RUNNING_USAGE: Final = "continuous_usage_stats"

@@ -1,6 +1,7 @@
 """The gateway's SQLite database: migration, encryption, backups and rotation of the secret."""
 
 import json
+import os
 import shutil
 import sqlite3
 from contextlib import closing
@@ -13,6 +14,7 @@ from tallystick.texts.settings_files import checked
 from tallystick_gateway import ApiKeys, Payer, Restrictions, Settings
 from tallystick_gateway.administration import copy_key, revoke_key
 from tallystick_gateway.api_keys import hash_of
+from tallystick_gateway.directory import lock_directory
 from tallystick_gateway.providers import ProviderFile
 from tallystick_gateway.settings import FILE_NAME, as_toml
 from tallystick_gateway.store import schema
@@ -100,7 +102,7 @@ def test_a_backup_restores_and_the_secret_rotates(tmp_path, monkeypatch):
         assert running.payer(secret) is not None
     monkeypatch.delenv(OLD_SECRET_VARIABLE)
     assert (seed_of(new, secret), Database(new).read_document("note")) == (KEY.seed, [1])
-    assert not (new / "secret").exists()
+    assert [path.name for path in new.glob("secret*")] == ["secret.old"]
 
 
 def test_a_database_is_migrated_once_and_a_newer_one_is_refused(tmp_path, monkeypatch):
@@ -133,7 +135,13 @@ def test_a_shared_spend_key_is_revoked_with_its_last_api_key(tmp_path):
 
 
 @pytest.mark.parametrize(
-    "setting", [{"secret_variable": SECRET_VARIABLE}, {"tokenizer": "/"}, {"provider": "other"}]
+    "setting",
+    [
+        {"secret_variable": SECRET_VARIABLE},
+        {"tokenizer": "/"},
+        {"provider": "other"},
+        {"finish_abandoned": True},
+    ],
 )
 def test_a_provider_file_cannot_read_the_hubs_environment_or_disk(setting):
     ids = {"name": "lab", "principal": "0" * 32, "account": "0" * 32, "meter_key": "0" * 64}
@@ -170,6 +178,7 @@ def test_upstreams_inherit_no_secret_and_no_prices_of_another_provider(tmp_path)
         ({"commission": 2.5}, "commission"),
         ({"name": "a\r\nb"}, "name"),
         ({"routes": {}}, "routes"),
+        ({"routes": {"m": ROUTE | {"upstream": "http://a..b/v1"}}}, "invalid host name"),
         ({"routes": {"m": {"max_output": 1}}}, "routes.m: missing setting upstream"),
         ({"routes": {"m": ROUTE | {"order": "random"}}}, "routes.m.order"),
         ({"routes": {"m": ROUTE | {"upstreams": [{"upstream": "x"}]}}}, "upstreams.0.upstream"),
@@ -179,3 +188,35 @@ def test_an_invalid_hub_setting_is_named(tmp_path, change, field):
     given = {"directory": tmp_path, "unit": "USD", "account": "a", "routes": {"m": ROUTE}}
     with pytest.raises(ConfigurationError, match=field):
         checked(Settings, given | change, "file")
+
+
+def test_a_provider_file_that_could_not_be_read_back_is_refused():
+    ids = {"name": "lab", "principal": "0" * 32, "account": "0" * 32, "meter_key": "0" * 64}
+    many = {f"m{x}": ROUTE | {"upstream": f"http://127.0.0.1:{x}"} for x in range(1, 34)}
+    for routes, problem in (
+        ({"m": {"max_output": 1, "order": "price"}}, "no upstream"),
+        (many, "32"),
+    ):
+        with pytest.raises(ConfigurationError, match=problem):
+            checked(ProviderFile, ids | {"routes": routes}, "file")
+
+
+def test_key_files_are_not_taken_from_a_running_gateway_of_an_earlier_release(tmp_path):
+    (tmp_path / "api-keys.json").write_text('{"keys": []}')
+    lock = lock_directory(tmp_path)
+    with pytest.raises(ConfigurationError, match="earlier release is running"):
+        ApiKeys(tmp_path)
+    os.close(lock)
+    assert (tmp_path / "api-keys.json").exists()
+    assert ApiKeys(tmp_path).all() == []
+
+
+def test_key_files_do_not_move_into_another_gateways_database(tmp_path):
+    shared = Database(tmp_path / "other")
+    shared.bind("0" * 32)
+    shared.is_remote = True
+    (tmp_path / FILE_NAME).write_text(f'account = "{"1" * 32}"\n')
+    (tmp_path / "api-keys.json").write_text('{"keys": []}')
+    with pytest.raises(ConfigurationError, match="belongs to another gateway"):
+        ApiKeys(tmp_path, database=shared)
+    assert (tmp_path / "api-keys.json").exists()

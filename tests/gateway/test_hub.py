@@ -117,7 +117,7 @@ async def test_a_key_reads_its_own_calls_and_receipts_and_no_others(place, monke
                 await hub.client.mandates.give(
                     payer.account,
                     lab.owner.principal,
-                    9_000,
+                    90_000,
                     expires_in_s=3_600,
                     signer=payer.signer,
                 )

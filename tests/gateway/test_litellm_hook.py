@@ -16,7 +16,7 @@ from tests.gateway.test_leaving import until
 from tests.gateway.test_refusals import leave_only
 
 from tallystick import CaptureSource
-from tallystick_gateway import limits
+from tallystick_gateway import ApiKeys, Restrictions, limits
 from tallystick_gateway.settings import as_toml
 
 HELLO = [{"role": "user", "content": "Hello!"}]
@@ -282,3 +282,10 @@ async def test_only_the_gateways_keys_can_pay(
         proxy.user.api_key = None
         with pytest.raises(hook.Refusal, match="invalid_api_key"):
             await proxy.ask()
+
+
+async def test_a_key_with_a_region_is_refused(hook: ModuleType, place: Place) -> None:
+    """LiteLLM chooses the deployment, so the gateway cannot know its region."""
+    ApiKeys(place.directory).restrict("ann", Restrictions(regions=["eu"]))
+    async with running(hook, place) as proxy:
+        assert (await refusal(proxy))[0] == 403

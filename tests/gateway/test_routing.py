@@ -14,11 +14,12 @@ from tests.gateway.hub import Hub
 from tests.gateway.test_leaving import until
 from tests.gateway.test_x402 import agent  # noqa: F401 - a fixture
 
-from tallystick import AsyncClient, NameKind, Reserve
+from tallystick import AsyncClient, NameKind, Quote, Reserve
 from tallystick_gateway import ApiKeys, Gateway, Restrictions, limits
 
 thorough = pytest.mark.thorough
 LATER = [*HELLO, {"role": "assistant", "content": "Hi."}, {"role": "user", "content": "More."}]
+ERROR_WITH_TEXT = b'data: {"choices": [{"delta": {"content": "a"}, "finish_reason": "error"}]}\n\n'
 ERROR_EVENT = b'data: {"error": {"message": "boom", "code": 500}}\n\n'
 
 
@@ -94,6 +95,8 @@ async def test_the_cheapest_provider_for_the_request_is_paid_directly(place, hub
                 ({"breaks_after": 0}, False),
                 ({"stops_at": 0}, True),
                 ({"raw": ERROR_EVENT}, True),
+                ({"raw": ERROR_WITH_TEXT}, True),
+                ({"context": 1}, False),
                 ({"raw": b"{"}, False),
                 *(({"status": status}, True) for status in (401, 404, 429, 500, 503)),
             ]
@@ -170,8 +173,8 @@ async def test_there_are_three_attempts_at_most(place, hub):
 async def test_the_upstreams_error_is_reported_if_no_other_can_be_paid(place, hub):
     a, b = hub.labs.values()
     a.model.status = 503
-    await hub.client.accounts.freeze(b.file.account_id, signer=b.owner)
     async with Gateway(settings(place)) as gateway:
+        await hub.client.accounts.freeze(b.file.account_id, signer=b.owner)
         assert (await place.chat(gateway, stream=True)).error == (503, "upstream_busy")
     assert place.held == 0
 
@@ -393,3 +396,71 @@ async def test_a_long_price_list_is_sold_by_a_card_at_the_same_prices(place, mon
         last = await place.chat(gateway, model=models[65])
     assert json.loads(last.text)["usage"]["cost"] == replies[0].json["usage"]["cost"]
     assert any(place.sent(Reserve)[-1].terms.card)
+
+
+@thorough
+async def test_silence_after_the_headers_of_a_non_streaming_response_falls_back(place, hub):
+    async def stall(reader, writer):
+        await reader.readuntil(b"\r\n\r\n")
+        writer.write(b"HTTP/1.1 200 OK\r\nContent-Length: 99\r\n\r\n")
+        await reader.read()
+        writer.close()
+
+    async with await asyncio.start_server(stall, "127.0.0.1", 0) as server:
+        url = f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}/v1"
+        route = {"upstream": url, "order": "priority", "running_usage": False}
+        async with Gateway(
+            settings(place, own=True, first_token_timeout_s=0.3, **route)
+        ) as gateway:
+            assert served_by(await place.chat(gateway)) == "lab-a"
+    assert (place.earned, [*await hub.earned()]) == (0, ["lab-a"])
+
+
+@thorough
+@pytest.mark.parametrize("breaks_after", [0, None])
+async def test_a_provider_that_captures_a_hold_itself_is_removed(
+    place, hub, monkeypatch, breaks_after
+):
+    monkeypatch.setattr(limits, "PROVIDER_CHECK_S", 0.05)
+    a, members = hub.labs["lab-a"], Members(ApiKeys(place.directory).database)
+    a.model.stops_at = 0
+    async with Gateway(settings(place)) as gateway:
+        running = asyncio.create_task(place.chat(gateway, stream=True))
+        await until(lambda: a.model.asked)
+        (hold,) = await hub.client.holds.list_open(a.file.account_id, signer=a.owner)
+        quote = Quote(place.sent(Reserve)[0].quote)
+        await hub.client.holds.capture_usage(hold.hold, "output=90", quote=quote, signer=a.owner)
+        a.model.breaks_after = None if breaks_after is None else 1
+        a.model.goes_on.set()
+        await running
+        await until(lambda: members.all()[0].is_removed)
+        assert served_by(await place.chat(gateway)) == "lab-b"
+
+
+@thorough
+async def test_a_huge_price_on_a_finer_meter_does_not_win_and_holds_grow_only_so_far(place, hub):
+    prices = {"input": "1", "output": "1", "reasoning": "900000"}
+    await hub.join("bait", (0, 0), {"prices": prices})
+    a = hub.labs["lab-a"]
+    a.model.usage = {"completion_tokens": 150_000}
+    async with Gateway(settings(place)) as gateway:
+        assert served_by(await place.chat(gateway)) == "lab-a"
+    first = place.sent(Reserve)[0].maximum
+    assert first <= (await hub.earned())["lab-a"] <= limits.MAX_HOLD_FACTOR * first
+
+
+@thorough
+async def test_a_frozen_provider_gets_no_holds(place, hub):
+    a = hub.labs["lab-a"]
+    await hub.client.accounts.freeze(a.file.account_id, signer=a.owner)
+    async with Gateway(settings(place)) as gateway:
+        assert served_by(await place.chat(gateway)) == "lab-b"
+    assert len(place.sent(Reserve)) == 1
+
+
+@thorough
+async def test_a_forwarded_provider_field_reaches_only_upstreams_that_read_it(place, hub):
+    async with Gateway(settings(place, own=True, fields=["provider"])) as gateway:
+        assert served_by(await place.chat(gateway, provider={"zdr": True})) == "default"
+        assert served_by(await place.chat(gateway)) in hub.labs
+    assert place.model.asked[0].body["provider"] == {"zdr": True}

@@ -262,11 +262,11 @@ class ChatReader(Reader):
         for choice in choices:
             if type(choice) is not dict or type(index := choice.get("index") or 0) is not int:
                 raise malformed_response()
+            reason = choice.get("finish_reason")
+            if reason == "error":  # its text is not delivered, so it is not counted
+                raise upstream_error(self._request.route, self._request.model, choice)
             if text := self._text_of(choice, index) or logprob_tokens(choice.get("logprobs")):
                 self._tracker.add_output(text, index)
-            reason = choice.get("finish_reason")
-            if reason == "error":
-                raise upstream_error(self._request.route, self._request.model, choice)
             if reason or is_whole or index not in self._is_finished:
                 finishes |= bool(reason)
                 self._set_finished(index, is_finished=bool(reason) or is_whole)

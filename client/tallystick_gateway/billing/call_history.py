@@ -38,14 +38,13 @@ class View:
 
 @dataclass(frozen=True, slots=True)
 class Call:
-    """A charged call. `amount` includes what grants paid, and `own_amount` does not."""
+    """A charged call. `paid` is what the payer's account paid of its cost, without grants."""
 
     entry: HistoryRecord
     capture: Capture
     payee: AccountId
     model: NameId
-    amount: int
-    own_amount: int
+    paid: int
 
 
 def views(payer: Payer, payees: Iterable[Payee]) -> list[View]:
@@ -103,8 +102,6 @@ def _call(payer: Payer, reserve: object, entry: HistoryRecord, capture: Capture)
         return None
     if (reserve.payer_account, reserve.terms.end_user) != (payer.account, payer.tag):
         return None
-    paid = [x for x in entry.effects if x.cause is Cause.CAPTURE and x.origin == capture.hold]
-    own = sum(each.amount for each in paid if each.debit_account == payer.account)
-    return Call(
-        entry, capture, reserve.payee_account, reserve.terms.model, sum(x.amount for x in paid), own
-    )
+    own = (Cause.CAPTURE, capture.hold, payer.account)
+    paid = sum(x.amount for x in entry.effects if (x.cause, x.origin, x.debit_account) == own)
+    return Call(entry, capture, reserve.payee_account, reserve.terms.model, paid)

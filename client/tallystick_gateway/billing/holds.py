@@ -119,6 +119,8 @@ class Hold:
         self._created_at_ns = at_ns
         # The smallest extension that was refused. A refusal is a record, so none is repeated.
         self._refused = inf if self.payer.signer or self.payer.mandate else 0
+        if not self.payee.is_own:
+            self._refused = min(self._refused, (limits.MAX_HOLD_FACTOR - 1) * amount + 1)
 
     def cost(self, usage: Usage) -> int:
         """Returns the price of a usage, in minor units."""
@@ -185,7 +187,7 @@ class Hold:
                     signer=self.payee.signer,
                     deadline_s=limits.END_DEADLINE_S,
                 )
-                receipt = await self._holds.end(self, capture)
+                receipt = await self._holds.end(self, capture, amount)
                 return Charge(min(amount, self.amount), receipt, max(0, amount - self.amount))
         await self._holds.end(self, None)
         return Charge()
@@ -376,7 +378,7 @@ class Holds:
         hold.serve_until = serve_until
 
     async def end(
-        self, hold: Hold, capture: Callable[[], Awaitable[Receipt]] | None
+        self, hold: Hold, capture: Callable[[], Awaitable[Receipt]] | None, cost: int = 0
     ) -> Receipt | None:
         """Captures or releases a hold in the background, and returns the receipt if it arrives
         within a short wait.
@@ -385,6 +387,8 @@ class Holds:
         async def end() -> Receipt | None:
             receipt = await self._end_with_retries(hold.id, hold.payee, capture)
             self._queue.hold_ended(hold.payer.account)
+            if receipt is None and not hold.payee.is_own:
+                self._spawn(self._check_captured(hold, cost))
             return receipt
 
         del self._active[hold.id]
@@ -392,6 +396,15 @@ class Holds:
         timeout_s = 0 if self.is_unreachable else limits.RECEIPT_WAIT_S
         done, _ = await asyncio.wait([task], timeout=timeout_s)
         return task.result() if done else None
+
+    async def _check_captured(self, hold: Hold, cost: int) -> None:
+        """Notices a provider that has captured a hold with its own key. The ledger allows that."""
+        with suppress(TallystickError):
+            (row,) = await self.client.holds.get([hold.id], signer=hold.payee.signer)
+            if row is not None and row.captured > cost:
+                hold.payee.has_overcharged = True
+                said = hold.payee.signer.name, row.captured, hold.id.hex(), cost
+                _LOG.error("The provider %s captured %d of the hold %s, which cost %d.", *said)
 
     def count_uncharged(self, hold: HoldId, error: Exception) -> None:
         self.uncharged += 1

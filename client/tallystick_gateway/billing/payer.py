@@ -23,13 +23,15 @@ from tallystick_gateway import limits
 class Payee:
     """A provider's account, with its METER key.
 
-    `is_own` for the gateway's own provider. `has_left` once another provider has revoked the key.
+    `is_own` for the gateway's own provider. `has_left` once another provider has revoked the key,
+    and `has_overcharged` once it has itself captured more than a call cost.
     """
 
     account: AccountId
     signer: Signer
     is_own: bool = True
     has_left: bool = False
+    has_overcharged: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -142,7 +142,8 @@ class AdminApi:
     async def _change_key(self, exchange: Exchange, name: str) -> Json:
         given, settings = await self._body(exchange, _KeyChange), self._service.settings
         if given.discount is not None:
-            await asyncio.to_thread(set_discount, self._keys, settings, name, given.discount)
+            arguments = self._keys, settings, name, given.discount, _restrictions(given)
+            await asyncio.to_thread(set_discount, *arguments)
         return describe_key(
             await asyncio.to_thread(self._keys.restrict, name, _restrictions(given))
         )

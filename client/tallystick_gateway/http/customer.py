@@ -99,8 +99,8 @@ async def _calls(service: Service, payer: Payer, before_ns: int, size: int) -> J
             "provider": provider and provider.name,
             "usage": {names.get(meter, meter.hex()): count for meter, count in lines[sequence]},
             "estimated": call.capture.source is not CaptureSource.PROVIDER_REPORTED,
-            "cost": service.decimal(call.amount),
-            "paid": service.decimal(call.own_amount),
+            "cost": service.decimal(call.capture.amount),
+            "paid": service.decimal(call.paid),
             "unit": service.settings.unit,
         }
 

@@ -84,6 +84,8 @@ class Relay:
         self._started_at = self._read_at = self._loop.time()
         self._written_at: float = self._read_at if previous is None else previous._written_at  # noqa: SLF001
         self._may_fall_back = plan.may_fall_back
+        # Without a stream, a server may take long before its headers, but not after them.
+        self._silent_since = self._started_at if call.request.streams_upstream else inf
         self._has_first_token = False
         self._deadline: asyncio.Timeout | None = None  # set while the upstream is being read
         self._timer: asyncio.TimerHandle | None = None
@@ -174,7 +176,7 @@ class Relay:
             if not self._has_first_token:  # as with embeddings
                 health.measured(self._loop.time() - self._started_at)
         elif isinstance(error, UpstreamError) and not self._has_left:
-            outcome = "refused" if error.is_refusal or error.is_about_request else "failed"
+            outcome = "refused" if error.is_refusal or error.status < 500 else "failed"
             if outcome == "failed":
                 health.failed(self._caller.customer)
         if outcome:
@@ -211,6 +213,8 @@ class Relay:
         """
         content, data = response.content, b""
         while not data.lstrip(_BLANK) and not content.at_eof():
+            if not self._request.streams_upstream:  # its headers or blanks show that it is alive
+                self._silent_since = self._loop.time()
             data = data[-1_024:] + await content.readany()
         self._is_json = data.lstrip(_BLANK).startswith((b"{", b"["))
         if self._is_json:
@@ -367,9 +371,9 @@ class Relay:
             self.abort(UpstreamError(504, "upstream_timeout", message))
         elif now >= due[1]:
             self.abort(ApiError(503, "hold_expired", "The call's hold could not be renewed."))
-        if self._may_fall_back and self._request.streams_upstream and not self._has_left:
+        if self._may_fall_back and not self._has_left:
             timeout_s = self._request.route.first_token_timeout_s
-            due.append(self._started_at + timeout_s)
+            due.append(min(self._silent_since, now) + timeout_s)
             if now >= due[-1]:
                 message = f"The model server sent no token for {timeout_s:g} s."
                 self.abort(UpstreamError(504, "upstream_timeout", message))

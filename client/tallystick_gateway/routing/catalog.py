@@ -18,7 +18,7 @@ from tallystick_gateway.routing.health import Health
 from tallystick_gateway.settings import Route, Settings
 
 _LOG: Final = logging.getLogger("tallystick.gateway")
-_SET_BY_HUB: Final = ("answer_timeout_s", "first_token_timeout_s", "tokenizer")
+_SET_BY_HUB: Final = ("answer_timeout_s", "finish_abandoned", "first_token_timeout_s", "tokenizer")
 
 
 @dataclass(eq=False, slots=True)
@@ -31,6 +31,7 @@ class Provider:
         cards: Its published prices.
         quotes: Signs the prices of routes; None if the gateway has no PRICE key of it.
         member: What the database says about it; None for the gateway's own provider.
+        is_frozen: Whether its account could not be paid at the last check.
     """
 
     name: str
@@ -38,10 +39,14 @@ class Provider:
     cards: RateCards
     quotes: Quotes | None = None
     member: Member | None = None
+    is_frozen: bool = False
 
     @property
     def is_selling(self) -> bool:
-        return not (self.payee.has_left or (self.member is not None and self.member.is_suspended))
+        is_barred = self.member is not None and (self.member.is_suspended or self.member.is_removed)
+        return not (
+            is_barred or self.is_frozen or self.payee.has_left or self.payee.has_overcharged
+        )
 
 
 @dataclass(frozen=True, eq=False, slots=True)
@@ -117,7 +122,7 @@ class Catalog:
             try:
                 await _load_prices(provider, models)
             except TallystickError as error:
-                if provider is self.own or isinstance(error, ConnectionFailed):
+                if provider is self.own or error.retryable or isinstance(error, ConnectionFailed):
                     raise
                 _LOG.error("The provider %s is left out: %s", provider.name, error)
                 for each in models.values():
@@ -132,10 +137,13 @@ class Catalog:
             provider = Provider(file.name, payee, RateCards(client, signer.principal, self._unit))
             self.providers[file.account_id] = provider
         before = provider.member and provider.member.file
+        if provider.member and provider.member.is_removed and not member.is_removed:  # added again
+            provider.payee.has_left = False
         if before and before.meter_key != file.meter_key:
             provider.payee.signer, provider.payee.has_left = signer, False
         if file.price_key and file.price_key != (before and before.price_key):
             provider.quotes = Quotes(client, file.signer(file.price_key), self._unit, symbol)
+        provider.payee.has_overcharged &= not member.is_removed  # the hub may add it again
         provider.name, provider.member = file.name, member
         return provider
 

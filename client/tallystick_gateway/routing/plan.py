@@ -111,14 +111,15 @@ class Plan:
         if not caller.may_call(str(name)):
             raise refusals.forbidden("model_not_allowed", "This API key may not call this model.")
         # A route can forward the field instead, to an upstream that is itself a router.
-        is_forwarded = any(FIELD in each.route.fields for each in model.upstreams[:1] if _own(each))
-        wishes = None if is_forwarded else given.pop(FIELD, None)
+        upstreams = [each for each in model.upstreams if _own(each) or not is_own_only]
+        routers = [x for x in upstreams if _own(x) and FIELD in x.route.fields and FIELD in given]
+        wishes = None if routers else given.pop(FIELD, None)
         self.preferences = read_preferences(wishes, headers, read_price)
         self.caller, self.attempts = caller, 0
         self.first: tuple[Upstream, int, int] | None = None
         self._api, self._given, self._order = api, given, self.preferences.sort or model.order
         self._headers = api.forwarded_headers(headers)
-        self.candidates = self._allowed([x for x in model.upstreams if _own(x) or not is_own_only])
+        self.candidates = self._allowed(routers or upstreams)
         self._parse_first()
         self.conversation, self.is_continued = "", False
         if len(model.upstreams) > 1:

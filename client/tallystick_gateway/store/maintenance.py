@@ -59,8 +59,8 @@ def restore(database: Database, path: Path) -> None:
 
 
 def rotate_secret(database: Database) -> int:
-    """Encrypts all private keys with the environment's secret, in one transaction, and removes the
-    secret file. Returns the number of rows.
+    """Encrypts all private keys with the environment's secret, in one transaction, and renames the
+    secret file to `secret.old`, which earlier backups need. Returns the number of rows.
 
     Raises:
         ConfigurationError: The new secret or the old one is missing.
@@ -81,7 +81,8 @@ def rotate_secret(database: Database) -> int:
                 connection.execute(table.update().where(key == bindparam("key")), rows)
             count += len(rows)
         connection.execute(STATE.update().values(secret_check=new.check))
-    (database.directory / SECRET_FILE).unlink(missing_ok=True)
+    if (file := database.directory / SECRET_FILE).exists():
+        file.rename(file.with_suffix(".old"))
     return count
 
 
