@@ -109,6 +109,8 @@ GRANTS_PER_PAGE: Final = 1_024
 # The maximum (ledger.proto) and default page sizes for account history.
 MAX_PAGE_RECORDS: Final = 1_000
 DEFAULT_PAGE_RECORDS: Final = 100
+# The pause between a follower's updates of the projection. Each takes at least four reads.
+FOLLOW_INTERVAL_MS: Final = 1_000
 # The maximum page size for a node's audit log.
 MAX_PAGE_READS: Final = 500
 # Nodes report a watch's position every 5 s. After this much silence, the client switches nodes.

@@ -9,6 +9,7 @@ import struct
 from collections.abc import Iterator
 from dataclasses import dataclass
 from enum import IntEnum
+from functools import lru_cache
 from typing import Final
 
 from tallystick.errors import InvalidArgument, ProtocolError
@@ -32,7 +33,7 @@ from tallystick_proto.v1 import ledger_pb2
 
 # ListRecordsResponse.records: numbers, flags, effects; envelope id, signer, code, detail, record.
 _ROW: Final = struct.Struct("<QQQHHI16s32sHHI8x128s16s")
-_KINDS: Final = frozenset(Kind)
+_KINDS: Final = {int(kind): kind for kind in Kind}
 _HOLD_EXPIRED: Final = 1
 _ONLY_EXPIRED: Final = 2
 _CONT_HASH: Final = slice(80, 112)  # of a head that has CONTs
@@ -140,11 +141,11 @@ class HistoryRecord:
         if not self.data:
             return None
         number = int.from_bytes(self.data[:2], "little")
-        return Kind(number) if number in _KINDS else number
+        return _KINDS.get(number, number)
 
     @property
     def record(self) -> Record | Raw | None:
-        """The record, decoded on each access, or None if `data` is empty.
+        """The decoded record, or None if `data` is empty.
 
         Without its CONT records, only the head's fields are set. See `decode_head`.
 
@@ -153,7 +154,7 @@ class HistoryRecord:
         """
         if not self.data:
             return None
-        return decode(self.data + self.conts) if self.conts else decode_head(self.data)
+        return _decoded(bytes(self.data), bytes(self.conts))
 
     def is_made_by(self, principal: PrincipalId, ledger_id: LedgerId) -> bool:
         """Whether `principal` created the object whose ID is in this record's `made` field."""
@@ -161,6 +162,11 @@ class HistoryRecord:
             return False
         index = self.sequence - self.envelope_sequence
         return self.made == object_id(ledger_id, principal, self.envelope_id, index)
+
+
+@lru_cache(1)  # callers access one entry's record several times before the next entry's
+def _decoded(data: bytes, conts: bytes) -> Record | Raw:
+    return decode(data + conts) if conts else decode_head(data)
 
 
 @dataclass(frozen=True, slots=True)

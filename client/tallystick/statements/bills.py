@@ -7,7 +7,7 @@ the period in which they were booked, not that of the original charge.
 
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field
-from datetime import tzinfo
+from datetime import date, tzinfo
 from typing import Final
 
 from tallystick.statements.export_rows import Exported
@@ -15,6 +15,7 @@ from tallystick.statements.invoice import Sum, sums_of
 from tallystick.statements.posting import Side
 
 _Unit = tuple[str, int]  # symbol and decimals
+_Sums = Iterable[tuple[Exported, Mapping[tuple[date, Side, bytes, bytes], Sum]]]
 NO_MODEL: Final = b""
 
 
@@ -70,9 +71,16 @@ def bills_of(
     `exported` are the seller's accounts, and `own_grants` those of its own grants. `payers` maps
     each grant's account to the account whose usage it paid for.
     """
+    return bills_from(((of, sums_of(of, zone)) for of in exported), payers, own_grants)
+
+
+def bills_from(
+    sums: _Sums, payers: Mapping[bytes, bytes], own_grants: Collection[bytes]
+) -> dict[tuple[bytes, _Unit], Bill]:
+    """Returns the same as `bills_of`, from each account's sums."""
     bills: dict[tuple[bytes, _Unit], Bill] = {}
-    for of in exported:
-        for (_, side, counterparty, model), made in sums_of(of, zone).items():
+    for of, own in sums:
+        for (_, side, counterparty, model), made in own.items():
             if side is not Side.CREDIT:
                 continue  # skip the seller's own purchases
             customer = payers.get(counterparty, counterparty)
@@ -88,9 +96,14 @@ def purchases_of(exported: Iterable[Exported], zone: tzinfo) -> dict[tuple[bytes
 
     Amounts paid by grants are excluded, because they never pass through these accounts.
     """
+    return purchases_from((of, sums_of(of, zone)) for of in exported)
+
+
+def purchases_from(sums: _Sums) -> dict[tuple[bytes, _Unit], Bill]:
+    """Returns the same as `purchases_of`, from each account's sums."""
     bills: dict[tuple[bytes, _Unit], Bill] = {}
-    for of in exported:
-        for (_, side, _, model), made in sums_of(of, zone).items():
+    for of, own in sums:
+        for (_, side, _, model), made in own.items():
             if side is Side.DEBIT:
                 bill = bills.setdefault((of.account, (of.unit, of.exponent)), Bill())
                 bill.models.setdefault(model, Sum()).add(made)

@@ -261,12 +261,16 @@ def gather(
     own = [grant_account(each.terms.grant) for each in grants]
     pools = [each.terms.pool_account for each in grants]
     compared = compare(client, projection, list(dict.fromkeys([*own, *pools])))
-    reports = [
-        report_of(
-            each, _columns(projection, account), _all(projection, account), _all(projection, pool)
-        )
-        for each, account, pool in zip(grants, own, pools, strict=True)
-    ]
+    with projection.snapshot():
+        reports = [
+            report_of(
+                each,
+                _columns(projection, account),
+                _all(projection, account),
+                _all(projection, pool),
+            )
+            for each, account, pool in zip(grants, own, pools, strict=True)
+        ]
     paid_to = dict.fromkeys(row.account for report in reports for row in report.paid)
     owners = dict(_owners(client, list(paid_to)))
     followed = list(dict.fromkeys([*owners, *accounts]))

@@ -8,7 +8,7 @@ was used gets a column.
 """
 
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import UTC, date, tzinfo
 from itertools import groupby
@@ -18,13 +18,10 @@ from typing import Final
 
 from tallystick.statements.csv_files import Reader, write_rows
 from tallystick.statements.export_rows import NOBODY, Exported, Names, Row, decimal_text
-from tallystick.statements.posting import GIVES_BACK, Posting, Side
+from tallystick.statements.posting import CHARGES, ESTIMATES, GIVES_BACK, Posting, Side
 from tallystick.statements.usage import Usage
 from tallystick.texts.timestamps import in_zone
-from tallystick_ledger.records import CaptureSource
 
-_CHARGES: Final = frozenset({"CAPTURE", "METER", "VOUCHER", "PAY_CLAIM"})
-_ESTIMATES: Final = frozenset(each.name for each in CaptureSource if each.is_estimate)
 _Key = tuple[date, Side, bytes, bytes]
 
 
@@ -63,6 +60,17 @@ def write_invoice(
 ) -> int:
     """Writes an invoice CSV file, with days defined by `zone`, and returns the number of rows."""
     made = [(of, sums_of(of, zone)) for of in exported]
+    return write_sums(path, made, names, zone, reader)
+
+
+def write_sums(
+    path: Path,
+    made: Sequence[tuple[Exported, Mapping[_Key, Sum]]],
+    names: Names,
+    zone: tzinfo,
+    reader: Reader,
+) -> int:
+    """Writes an invoice CSV file from each account's sums, and returns the number of rows."""
     used = {meter for _, sums in made for each in sums.values() for meter in each.used}
     texts = {meter: names.name(meter) for meter in sorted(used)}
     often = Counter([*texts.values(), *COLUMNS])
@@ -91,7 +99,7 @@ def sums_of(of: Exported, zone: tzinfo) -> dict[_Key, Sum]:
         for posting in of_record:
             opposite[posting.sequence, posting.part] = posting.counterparty
             is_back = posting.cause in GIVES_BACK
-            if not is_back and posting.cause not in _CHARGES:
+            if not is_back and posting.cause not in CHARGES:
                 continue
             key = _key(posting, posting.counterparty, zone, is_back=is_back)
             each = found.setdefault(key, Sum())
@@ -100,7 +108,7 @@ def sums_of(of: Exported, zone: tzinfo) -> dict[_Key, Sum]:
             else:
                 each.charged += posting.amount
                 charged.append((bool(posting.grant), each))
-                if posting.source in _ESTIMATES:
+                if posting.source in ESTIMATES:
                     each.estimated += posting.amount
                     is_estimate = True
         if charged:  # count one charge, even if several sources paid it

@@ -35,6 +35,7 @@ from tallystick_ledger.records import (
     Booking,
     Burn,
     Capture,
+    CaptureSource,
     Channel,
     Extend,
     Issue,
@@ -119,6 +120,9 @@ OF_EFFECTS: Final[Mapping[Cause, Rule]] = {
 _BEYOND: Final = Rule(0, +1, Authority.PAYEE)
 # The causes with which a payee refunds a payment to each of its sources.
 GIVES_BACK: Final = frozenset({Cause.REFUND.name, Cause.DISPUTE.name, Cause.REPRICE.name})
+# The causes that bills count as charges, and the usage sources that they count as estimates.
+CHARGES: Final = frozenset({"CAPTURE", "METER", "VOUCHER", "PAY_CLAIM"})
+ESTIMATES: Final = frozenset(each.name for each in CaptureSource if each.is_estimate)
 # Kinds that move nothing directly. CAPTURE, METER, REFUND and the like act through effects.
 MOVE_NOTHING: Final = frozenset(
     {record.KIND for record in RECORD_TYPES.values() if record.BOOKED is Booking.NOTHING}
@@ -128,6 +132,7 @@ MOVE_NOTHING: Final = frozenset(
 _WITH_METADATA: Final = frozenset(
     {Kind.CAPTURE, Kind.METER, Kind.REFUND, Kind.REPRICE, Kind.DISPUTE_ANSWER}
 )
+_IGNORED: Final = MOVE_NOTHING - _WITH_METADATA
 _Dated: TypeAlias = Capture | Meter | Refund | Reprice
 _ORIGIN: Final = slice(8, 24)  # the hold or channel ID in the records below
 _NAMES_ORIGIN: Final = frozenset(
@@ -139,8 +144,6 @@ _SWEEPS: Final = frozenset({Cause.EXPIRY, Cause.CHANNEL_CLOSE, Cause.GRANT_RETUR
 # a POSITION by a FAIL, which is recognized through `Step.learned`.
 _NETTING: Final = frozenset({Cause.NETTING, Cause.NETTED, Cause.POSITION})
 _CHARGES_OF_HOLDS: Final = frozenset({Cause.CAPTURE, Cause.CLAIM, Cause.PAY_CLAIM})
-_CARD: Final = slice(72, 88)  # offsets in an effect (format.md section 7)
-_GRANT: Final = slice(88, 104)
 _NOTHING: Final = bytes(ID_BYTES)
 
 
@@ -227,7 +230,7 @@ class Step:
     learned: Mapping[bytes, Origin] = field(default_factory=dict)
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)  # not frozen, which would double the time to create one
 class _Move:
     """A posting without the fields that come from its history entry."""
 
@@ -298,7 +301,7 @@ def _executed(entry: HistoryRecord) -> Record | None:
     """Returns the entry's record if it took effect and is relevant to postings."""
     if not (entry.ok and entry.data):
         return None
-    if entry.kind in MOVE_NOTHING - _WITH_METADATA:
+    if entry.kind in _IGNORED:
         return None
     record = entry.record
     if record is None or isinstance(record, Raw):
@@ -324,7 +327,6 @@ def _of_effect(
     is_netting = effect.cause in _NETTING or origins.get(effect.origin) == _UNIT
     if is_swept or is_netting:
         rule = Rule(rule.pending, rule.posted, Authority.RULE)
-    encoded = effect.encode()
     debit, credit = effect.debit_account, effect.credit_account
     for side, mine, other in ((Side.DEBIT, debit, credit), (Side.CREDIT, credit, debit)):
         if mine == account:
@@ -348,8 +350,8 @@ def _of_effect(
                 other,
                 origin,
                 "" if is_netting else _end_state(effect, entry),
-                _id_or_nothing(encoded[_CARD]),
-                _id_or_nothing(encoded[_GRANT]),
+                _id_or_nothing(effect.card),
+                _id_or_nothing(effect.claim) or _id_or_nothing(effect.grant),
                 _model(effect, entry, known),
                 not is_swept,
             )

@@ -5,17 +5,26 @@ Timestamps are unique and increase with sequence numbers, so the unapplied entri
 after the last applied timestamp. Nodes find them by index, without a scan.
 """
 
+import logging
+import threading
 from collections.abc import Sequence
+from contextlib import nullcontext
 from dataclasses import dataclass
+from datetime import timedelta
+from pathlib import Path
+from typing import Final
 
 from tallystick.client import Client
-from tallystick.errors import InvalidArgument
-from tallystick.limits import MAX_PAGE_RECORDS
+from tallystick.errors import ConnectionFailed, InvalidArgument, NoLeader, Overloaded
+from tallystick.limits import FOLLOW_INTERVAL_MS, MAX_PAGE_RECORDS
 from tallystick.reading.history import HistoryFilter
 from tallystick.statements.sqlite_projection import Projection
 from tallystick.statements.statement import Columns
+from tallystick.texts.text_files import locked
 from tallystick_ledger.ids import AccountId
 from tallystick_ledger.state_rows import AccountRow
+
+_LOG: Final = logging.getLogger("tallystick")
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,7 +99,35 @@ def compare(client: Client, projection: Projection, accounts: Sequence[AccountId
         for account, row, (columns, resume_ns) in zip(accounts, rows, before, strict=True)
         if _columns(row) not in projection.passed(account, columns, resume_ns)
     )
+    for account in accounts:
+        projection.note_check(account, log_time_ns, agrees=account not in differing)
     return Compared(log_time_ns, differing)
+
+
+def follow(
+    client: Client,
+    projection: Projection,
+    accounts: Sequence[AccountId],
+    stop: threading.Event,
+    *,
+    interval_ms: int = FOLLOW_INTERVAL_MS,
+) -> None:
+    """Runs `compare` every `interval_ms`, until `stop` is set.
+
+    Waits out an unreachable or overloaded ledger, and another process's `--rebuild`. Readers get
+    the latest result from `reports.check`.
+
+    Raises:
+        TallystickError: Another error of `catch_up`, for example because the key was revoked.
+    """
+    path = Path(projection.path)
+    while not stop.is_set():
+        try:
+            with nullcontext() if str(path) == ":memory:" else locked(path, is_shared=True):
+                compare(client, projection, accounts)
+        except (ConnectionFailed, NoLeader, Overloaded) as error:
+            _LOG.warning("Failed to read the ledger, retrying: %s", error)
+        stop.wait(timedelta(milliseconds=interval_ms).total_seconds())
 
 
 def _readable(account: AccountId, row: AccountRow | None) -> AccountRow:

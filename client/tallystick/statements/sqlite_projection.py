@@ -1,6 +1,6 @@
 """The projection: a local SQLite cache of accounts' postings and usage, built from their histories.
 
-Each history entry is applied exactly once. One transaction writes its postings, usage, hold
+Each history entry is applied exactly once. One transaction writes its postings, usage, sums, hold
 details, the account's new balances, the balances of its UTC day, and the resume point. The file is
 therefore consistent after a crash, and reapplying a page has no effect. All data derives from the
 history, so the same rows are rebuilt after `forget`.
@@ -9,22 +9,28 @@ A statement reads only the last daily balance before its period, and the posting
 
 Amounts (u128) and signed quantities do not fit SQLite's integers, so they are stored as 16
 big-endian bytes and summed in Python. Times and sequence numbers above 2^63 (the year 2262) are
-rejected. A file with an older schema is rebuilt.
+rejected. A file with schema 4 is migrated, and an older one is rebuilt.
+
+The file is in WAL mode, so readers and the writer never wait for each other.
 """
 
 import sqlite3
-import struct
-from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+import time
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
+from dataclasses import astuple, dataclass
+from datetime import timedelta
 from pathlib import Path
 from types import TracebackType
 from typing import Any, Final, Self
 
 from tallystick.errors import ConfigurationError, TallystickError
 from tallystick.reading.history import HistoryRecord
-from tallystick.statements.posting import Authority, Origin, Posting, Side, postings_of
+from tallystick.statements import _sums
+from tallystick.statements._booking import Batch
+from tallystick.statements.posting import Authority, Posting, Side
 from tallystick.statements.statement import Columns, Statement, break_down, sum_up
-from tallystick.statements.usage import Counted, Usage, is_using, usage_of
+from tallystick.statements.usage import Usage
 from tallystick_ledger.ids import (
     AccountId,
     LedgerId,
@@ -36,12 +42,17 @@ from tallystick_ledger.ids import (
 from tallystick_ledger.limits import MAX_AMOUNT
 
 DAY_NS: Final = 86_400 * 1_000_000_000
-_SCHEMA_VERSION: Final = 4
+_SCHEMA_VERSION: Final = 5
+_MIGRATED_VERSION: Final = 4  # the schema of releases 0.2.0 and 0.3.0
 _MAX_INTEGER: Final = 2**63 - 1
-_BUSY_S: Final = 30  # long enough for another process to apply a page
+_BUSY_S: Final = 120  # long enough for another process to migrate a large file
+_BUSY_RETRY: Final = timedelta(milliseconds=10)
+# In WAL mode, NORMAL can lose the last pages in a power failure, and they are then read again.
+_PRAGMAS: Final = """
+PRAGMA synchronous = NORMAL; PRAGMA cache_size = -32768; PRAGMA temp_store = MEMORY;
+PRAGMA wal_autocheckpoint = 16384; PRAGMA journal_size_limit = 67108864;
+"""
 _AMOUNT_BYTES: Final = 16
-_HOLD: Final = slice(8, 24)  # the hold ID in a CAPTURE
-_COUNTED: Final = struct.Struct(">16sQ")  # meter, quantity
 
 _SCHEMA: Final = """
 CREATE TABLE meta (version INTEGER NOT NULL, ledger BLOB NOT NULL);
@@ -74,16 +85,28 @@ CREATE TABLE usage (
     model BLOB NOT NULL, tier BLOB NOT NULL, region BLOB NOT NULL, quantity BLOB NOT NULL,
     PRIMARY KEY (account, timestamp_ns, meter)
 ) WITHOUT ROWID;
-CREATE TABLE counted (
-    account BLOB NOT NULL, hold BLOB NOT NULL, lines BLOB NOT NULL, is_over INTEGER NOT NULL,
-    PRIMARY KEY (account, hold)
-) WITHOUT ROWID;
 CREATE INDEX posting_without_counterparty ON posting (account, origin) WHERE counterparty = x'';
 """
-_OF_ACCOUNTS: Final = ("posting", "usage", "counted", "origin", "day", "account")
+# What version 5 adds. An origin whose `side` is empty has only the added columns.
+_ADDITIONS: Final = f"""
+ALTER TABLE account ADD COLUMN meters BLOB NOT NULL DEFAULT x'';
+ALTER TABLE account ADD COLUMN checked_ns INTEGER NOT NULL DEFAULT 0;
+ALTER TABLE account ADD COLUMN agrees INTEGER NOT NULL DEFAULT 0;
+ALTER TABLE origin ADD COLUMN payer BLOB NOT NULL DEFAULT x'';
+ALTER TABLE origin ADD COLUMN end_user BLOB NOT NULL DEFAULT x'';
+ALTER TABLE origin ADD COLUMN lines BLOB NOT NULL DEFAULT x'';
+ALTER TABLE origin ADD COLUMN is_over INTEGER NOT NULL DEFAULT 0;
+CREATE INDEX posting_of_grant ON posting (account, side, counterparty) WHERE cause = 'GRANT';
+{_sums.SCHEMA}
+"""
+_MOVE_COUNTED: Final = """
+INSERT INTO origin SELECT account, hold, '', x'', x'', 0, x'', x'', lines, is_over FROM counted
+WHERE true ON CONFLICT (account, origin)
+DO UPDATE SET lines = excluded.lines, is_over = excluded.is_over;
+DROP TABLE counted
+"""
+_OF_ACCOUNTS: Final = ("posting", "usage", "origin", "day", *_sums.TABLES, "account")
 _TABLES: Final = (*_OF_ACCOUNTS, "meta")
-_INSERT: Final = f"INSERT INTO posting VALUES ({', '.join('?' * 22)})"  # noqa: S608 - constants
-_INSERT_USAGE: Final = "INSERT INTO usage VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)"
 _SELECT: Final = """
 SELECT sequence, part, timestamp_ns, occurred_at_ns, cause, side, pending, posted, amount,
     authority, counterparty, origin, end_state, source, card, grant_id, model, envelope_id,
@@ -96,15 +119,8 @@ SELECT sequence, part, timestamp_ns, side, origin, model, tier, region, meter, q
 FROM usage WHERE account = ? AND timestamp_ns >= ? AND timestamp_ns < ?
 ORDER BY timestamp_ns, meter
 """
-# A grant's share and the payer's share of a charge are postings of the same record.
-_SELECT_SPONSORED: Final = """
-SELECT DISTINCT paid.counterparty, own.counterparty FROM posting AS paid JOIN posting AS own
-ON own.account = paid.account AND own.timestamp_ns = paid.timestamp_ns AND own.cause = paid.cause
-WHERE paid.account = ? AND paid.side = 'credit' AND paid.grant_id != x'' AND own.grant_id = x''
-"""
-
 _SELECT_GIVEN: Final = """
-SELECT DISTINCT counterparty FROM posting
+SELECT DISTINCT counterparty FROM posting INDEXED BY posting_of_grant
 WHERE account = ? AND cause = 'GRANT' AND side = 'debit'
 """
 
@@ -147,13 +163,18 @@ class Projection:
             ConfigurationError: The file cannot be opened, is for another ledger, or is too new.
         """
         self._ledger_id = ledger_id
-        self._path = path
+        self.path: Final = path
         try:
             if str(path) != ":memory:" and not Path(path).exists():
                 Path(path).touch(mode=0o600)
             self._db = sqlite3.connect(path, timeout=_BUSY_S, isolation_level=None)
-            with self._transaction():
-                self._prepare()
+            self._db.executescript(_PRAGMAS)
+            with self.snapshot():
+                version = self._version()
+            self._enable_wal()
+            if version != _SCHEMA_VERSION:
+                with self._transaction():
+                    self._upgrade()
         except (sqlite3.Error, OSError) as error:
             raise ConfigurationError(f"Failed to open {path}: {error}.") from error
 
@@ -171,36 +192,77 @@ class Projection:
     def close(self) -> None:
         self._db.close()
 
-    def _prepare(self) -> None:
+    def _version(self) -> int:
+        """Returns the file's schema version, or 0 if the file is empty."""
         tables = {name for (name,) in self._db.execute("SELECT name FROM sqlite_master")}
         if not tables:
-            self._create()
-            return
+            return 0
         if "meta" not in tables:
             raise ConfigurationError(
-                f"{self._path} is not a projection database.", advice="Choose another file."
+                f"{self.path} is not a projection database.", advice="Choose another file."
             )
         ((version, ledger),) = self._db.execute("SELECT version, ledger FROM meta").fetchall()
         if version > _SCHEMA_VERSION:
             advice = "Delete the file. It will be rebuilt from the ledger."
-            raise ConfigurationError(f"{self._path} was created by a newer version.", advice=advice)
+            raise ConfigurationError(f"{self.path} was created by a newer version.", advice=advice)
         if ledger != self._ledger_id:
             raise ConfigurationError(
-                f"{self._path} belongs to a different ledger, {ledger.hex()}.",
+                f"{self.path} belongs to a different ledger, {ledger.hex()}.",
                 advice="Choose another file.",
             )
-        if version < _SCHEMA_VERSION:
-            for table in sorted(tables & {*_TABLES}):
-                self._db.execute(f"DROP TABLE {table}")
-            self._create()
+        return int(version)
 
-    def _create(self) -> None:
-        for statement in _SCHEMA.split(";"):
+    def _enable_wal(self) -> None:
+        """Switches to WAL mode, for which SQLite does not always wait for other connections."""
+        deadline = time.monotonic() + _BUSY_S
+        while True:
+            try:
+                self._db.execute("PRAGMA journal_mode = WAL").fetchall()
+            except sqlite3.OperationalError as error:
+                if error.sqlite_errorcode != sqlite3.SQLITE_BUSY or time.monotonic() > deadline:
+                    raise
+                time.sleep(_BUSY_RETRY.total_seconds())
+            else:
+                return
+
+    def _upgrade(self) -> None:
+        version = self._version()  # another process may have upgraded the file by now
+        if version == _MIGRATED_VERSION:
+            self._run(_ADDITIONS + _MOVE_COUNTED)
+            for account in self.accounts():
+                everything = account, 0, _MAX_INTEGER
+                Batch(self._db, account).migrate(
+                    self.postings(*everything), self.usages(*everything)
+                )
+            self._db.execute("UPDATE meta SET version = ?", (_SCHEMA_VERSION,))
+        elif version < _MIGRATED_VERSION:
+            self._run("".join(f"DROP TABLE IF EXISTS {each};" for each in (*_TABLES, "counted")))
+            self._run(_SCHEMA + _ADDITIONS)
+            self._db.execute("INSERT INTO meta VALUES (?, ?)", (_SCHEMA_VERSION, self._ledger_id))
+
+    def _run(self, script: str) -> None:
+        for statement in script.split(";"):  # `executescript` would commit
             self._db.execute(statement)
-        self._db.execute("INSERT INTO meta VALUES (?, ?)", (_SCHEMA_VERSION, self._ledger_id))
 
-    def _transaction(self) -> "_Transaction":
-        return _Transaction(self._db)
+    @contextmanager
+    def _transaction(self) -> Iterator[None]:
+        self._db.execute("BEGIN IMMEDIATE")
+        with self._db:  # commits, or rolls back on error
+            yield
+
+    @contextmanager
+    def snapshot(self) -> Iterator[sqlite3.Connection]:
+        """Makes all reads in the block see the same state, while other processes write.
+
+        Blocks can be nested, and must not write. The tables behind the yielded connection are
+        internal.
+        """
+        if self._db.in_transaction:
+            yield self._db
+            return
+        self._db.execute("BEGIN")
+        with self._db:
+            yield self._db
 
     # -- booking ---------------------------------------------------------------------------------
 
@@ -208,7 +270,7 @@ class Projection:
         """Starts tracking an account, unless it is already tracked."""
         with self._transaction():
             self._db.execute(
-                "INSERT OR IGNORE INTO account VALUES (?, ?, ?, 0, 0, ?)",
+                "INSERT OR IGNORE INTO account VALUES (?, ?, ?, 0, 0, ?, x'', 0, 0)",
                 (account, owner, unit, _packed(Columns())),
             )
 
@@ -222,7 +284,7 @@ class Projection:
         row = self._db.execute("SELECT * FROM account WHERE account = ?", (account,)).fetchone()
         if row is None:
             return None
-        _, owner, unit, resume_ns, next_sequence, columns = row
+        _, owner, unit, resume_ns, next_sequence, columns, *_ = row
         return Followed(account, owner, unit, resume_ns, next_sequence, _unpacked(columns))
 
     def book(
@@ -241,85 +303,36 @@ class Projection:
         """
         with self._transaction():
             state = self._require(account)
-            columns, resume_ns = state.columns, state.resume_ns
+            resume_ns, batch = state.resume_ns, Batch(self._db, account)
+            balances, days = list(astuple(state.columns)), {}
             for entry in entries:
                 if entry.timestamp_ns < resume_ns:
                     continue
-                columns = self._book_entry(account, entry, columns)
                 resume_ns = TimestampNs(_integer(entry.timestamp_ns) + 1)
+                _integer(entry.sequence)
+                for side, pending, posted, amount in batch.add(entry):
+                    at = 0 if side is Side.DEBIT else 2
+                    balances[at] += pending * amount
+                    balances[at + 1] += posted * amount
+                    days[entry.timestamp_ns // DAY_NS] = tuple(balances)
+            batch.write()
+            columns = Columns(*balances)
+            self._db.executemany(
+                "INSERT OR REPLACE INTO day VALUES (?, ?, ?)",
+                [(account, day, _packed(Columns(*closing))) for day, closing in days.items()],
+            )
             self._db.execute(
                 "UPDATE account SET resume_ns = ?, next_sequence = ?, columns = ? "
                 "WHERE account = ?",
                 (resume_ns, max(next_sequence, state.next_sequence), _packed(columns), account),
             )
 
-    def _book_entry(self, account: AccountId, entry: HistoryRecord, columns: Columns) -> Columns:
-        origins = self._origins(account, entry)
-        step = postings_of(entry, account, origins)
-        for origin, known in step.learned.items():
-            self._db.execute(
-                "INSERT OR REPLACE INTO origin VALUES (?, ?, ?, ?, ?, ?)",
-                (
-                    account,
-                    origin,
-                    known.side,
-                    known.counterparty,
-                    known.model,
-                    known.has_expired,
-                ),
-            )
-        for posting in step.postings:
-            self._db.execute(_INSERT, _row(account, posting))
-            columns = columns.after(posting)
-        if step.postings:
-            self._db.execute(
-                "INSERT OR REPLACE INTO day VALUES (?, ?, ?)",
-                (account, entry.timestamp_ns // DAY_NS, _packed(columns)),
-            )
-        if is_using(entry):
-            self._book_usage(account, entry, step.postings, {**origins, **step.learned})
-        return columns
-
-    def _book_usage(
-        self,
-        account: AccountId,
-        entry: HistoryRecord,
-        postings: Sequence[Posting],
-        origins: Mapping[bytes, Origin],
-    ) -> None:
-        hold = bytes(entry.data[_HOLD])
-        used = usage_of(entry, postings, origins.get(hold), self._counted(account, hold))
-        for usage in used.usages:
-            self._db.execute(_INSERT_USAGE, _usage_row(account, usage))
-        if used.counted is not None:
-            packed = b"".join(_COUNTED.pack(*line) for line in used.counted.lines)
-            self._db.execute(
-                "INSERT OR REPLACE INTO counted VALUES (?, ?, ?, ?)",
-                (account, hold, packed, used.counted.is_over),
-            )
-
-    def _counted(self, account: AccountId, hold: bytes) -> Counted | None:
-        row = self._db.execute(
-            "SELECT lines, is_over FROM counted WHERE account = ? AND hold = ?", (account, hold)
-        ).fetchone()
-        if row is None:
-            return None
-        lines, is_over = row
-        return Counted(tuple(_COUNTED.iter_unpack(lines)), bool(is_over))
-
-    def _origins(self, account: AccountId, entry: HistoryRecord) -> dict[bytes, Origin]:
-        """Loads the stored details of the holds and channels that a history entry refers to."""
-        wanted = {bytes(effect.origin) for effect in entry.effects} | {bytes(entry.data[8:24])}
-        found = {}
-        for origin in wanted:
-            row = self._db.execute(
-                "SELECT side, counterparty, model, has_expired FROM origin "
-                "WHERE account = ? AND origin = ?",
-                (account, origin),
-            ).fetchone()
-            if row is not None:
-                found[origin] = Origin(Side(row[0]), AccountId(row[1]), row[2], bool(row[3]))
-        return found
+    def note_check(self, account: AccountId, log_time_ns: int, *, agrees: bool) -> None:
+        """Stores the result of comparing an account's balances with the ledger's."""
+        self._db.execute(
+            "UPDATE account SET checked_ns = ?, agrees = ? WHERE account = ? AND checked_ns <= ?",
+            (log_time_ns, agrees, account, log_time_ns),
+        )
 
     def _require(self, account: AccountId) -> Followed:
         state = self.followed(account)
@@ -369,7 +382,10 @@ class Projection:
         """Maps each grant that paid this account to the account of the payer whose charges the
         grant subsidized.
         """
-        rows = self._db.execute(_SELECT_SPONSORED, (account,))
+        rows = self._db.execute(
+            "SELECT grant_account, payer FROM sponsored WHERE account = ? ORDER BY sequence",
+            (account,),
+        )
         return {AccountId(grant): AccountId(payer) for grant, payer in rows}
 
     def given(self, account: AccountId) -> set[AccountId]:
@@ -396,21 +412,22 @@ class Projection:
 
         `log_time_ns` is the log time from GetStatus, read before the account was updated.
         """
-        state = self._require(account)
-        is_all = to_ns >= state.resume_ns
-        flows = break_down(self.postings(account, from_ns, to_ns))
-        return Statement(
-            account,
-            state.owner,
-            state.unit,
-            from_ns,
-            to_ns,
-            log_time_ns >= to_ns,
-            self.columns_at(account, from_ns),
-            state.columns if is_all else self.columns_at(account, to_ns),
-            flows,
-            sum_up(self.usages(account, from_ns, to_ns)),
-        )
+        with self.snapshot():
+            state = self._require(account)
+            is_all = to_ns >= state.resume_ns
+            flows = break_down(self.postings(account, from_ns, to_ns))
+            return Statement(
+                account,
+                state.owner,
+                state.unit,
+                from_ns,
+                to_ns,
+                log_time_ns >= to_ns,
+                self.columns_at(account, from_ns),
+                state.columns if is_all else self.columns_at(account, to_ns),
+                flows,
+                sum_up(self.usages(account, from_ns, to_ns)),
+            )
 
     def passed(self, account: AccountId, since: Columns, from_ns: int) -> Iterator[Columns]:
         """Yields the starting balances `since`, followed by the balances after each posting from
@@ -428,67 +445,6 @@ class Projection:
             rows = self._db.execute(f"SELECT * FROM {table}")  # noqa: S608 - one of ours
             found += [(table, *row) for row in rows]
         return found
-
-
-class _Transaction:
-    """A write transaction that commits on success and rolls back on error."""
-
-    def __init__(self, db: sqlite3.Connection) -> None:
-        self._db = db
-
-    def __enter__(self) -> None:
-        self._db.execute("BEGIN IMMEDIATE")
-
-    def __exit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        traceback: TracebackType | None,
-    ) -> None:
-        self._db.execute("COMMIT" if error is None else "ROLLBACK")
-
-
-def _row(account: AccountId, posting: Posting) -> tuple[object, ...]:
-    return (
-        account,
-        posting.timestamp_ns,
-        posting.part,
-        _integer(posting.sequence),
-        posting.occurred_at_ns.to_bytes(8, "big"),
-        posting.cause,
-        posting.side,
-        posting.pending,
-        posting.posted,
-        posting.amount.to_bytes(_AMOUNT_BYTES, "big"),
-        posting.authority,
-        posting.counterparty,
-        posting.origin,
-        posting.end_state,
-        posting.source,
-        posting.card,
-        posting.grant,
-        posting.model,
-        posting.envelope_id,
-        posting.signer,
-        posting.reference.to_bytes(_AMOUNT_BYTES, "big"),
-        _integer(posting.cited),
-    )
-
-
-def _usage_row(account: AccountId, usage: Usage) -> tuple[object, ...]:
-    return (
-        account,
-        usage.timestamp_ns,
-        usage.meter,
-        _integer(usage.sequence),
-        usage.part,
-        usage.side,
-        usage.origin,
-        usage.model,
-        usage.tier,
-        usage.region,
-        usage.quantity.to_bytes(_AMOUNT_BYTES, "big", signed=True),
-    )
 
 
 def _posting(row: tuple[Any, ...]) -> Posting:

@@ -324,7 +324,7 @@ def test_a_file_of_an_older_version_is_made_anew(tmp_path: Path) -> None:
         projection.add(PAYEE, OWNER, UnitId(b"\x03" * 16))
     with sqlite3.connect(path) as db:
         db.execute("UPDATE meta SET version = 1")
-        for table in ("usage", "counted"):
+        for table in ("usage", "charge"):
             db.execute(f"DROP TABLE {table}")
     with pytest.raises(ConfigurationError, match="belongs to a different ledger"):
         Projection(path, LedgerId(b"\x02" * 32))

@@ -1,7 +1,7 @@
 """`tallystick bill`: monthly charges by customer or by model."""
 
 import time
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from datetime import date
 from typing import Annotated, Any, Literal
 
@@ -13,6 +13,7 @@ from tallystick.cli.support.options import Options
 from tallystick.cli.support.output import CommandFailed, Report, Table
 from tallystick.cli.support.record_descriptions import Names
 from tallystick.cli.support.report_period import (
+    Period,
     RebuildOption,
     ZoneOption,
     accounts_of,
@@ -24,8 +25,12 @@ from tallystick.cli.support.report_period import (
 from tallystick.cli.support.session import Session
 from tallystick.errors import InvalidArgument
 from tallystick.prices.meters import BY_LABEL
-from tallystick.statements.bills import Bill, bills_of, purchases_of
+from tallystick.statements.bills import Bill, bills_from, purchases_from
+from tallystick.statements.export_rows import Exported
+from tallystick.statements.posting import Side
 from tallystick.statements.projection_sync import compare
+from tallystick.statements.reports import Selection, invoice_sums
+from tallystick.statements.sqlite_projection import Projection
 from tallystick.texts.timestamps import in_zone, parse_zone
 from tallystick_ledger.ids import AccountId
 
@@ -68,21 +73,10 @@ def bill(
                     "The local history cache does not match the ledger.",
                     advice="Rebuild it with --rebuild.",
                 )
-            payers: dict[bytes, bytes] = {}
-            for each in accounts:
-                payers.update(kept.sponsored(each).items())
-            own = set().union(*(kept.given(each) for each in accounts))
-            found = bills_of(exported_of(opened, kept, accounts, period), period.zone, payers, own)
-            paying = [each for each in accounts if each not in own]
-            wanted = set(paying) if customer == own_name else _accounts(opened, customer)
-            if customer:
-                found = {key: each for key, each in found.items() if key[0] in wanted}
-            named = [each for each in paying if each in wanted]
-            is_buyer = bool(named) and (customer == own_name or not found)
-            purchases: _Bills = {}
-            if is_buyer or not found:
-                exported = exported_of(opened, kept, named or paying, period)
-                purchases = purchases_of(exported, period.zone)
+            with kept.snapshot():
+                found, purchases, is_buyer = _read(
+                    opened, kept, accounts, period, customer, by_model=options.as_json
+                )
         found = purchases if is_buyer else found
         names = Names.of(opened)
         models = {model for each in found.values() for model in each.models}
@@ -95,7 +89,7 @@ def bill(
         "month": month,
         "time_zone": zone,
         "view": "buyer" if is_buyer else "seller",
-        "bills": _data(found, names, texts),
+        "bills": _data(found, names, texts) if options.as_json else [],
     }
     summary = f"{title}: {_total(found, 'total') or 'nothing'}."
     if estimates := sum(each.estimates for each in found.values()):
@@ -108,6 +102,40 @@ def bill(
         )
     table = _by_model(found, texts) if customer else _by_customer(found, names)
     options.print(Report(data, summary, table=table))
+
+
+def _read(
+    opened: Session,
+    kept: Projection,
+    accounts: list[AccountId],
+    period: Period,
+    customer: str,
+    *,
+    by_model: bool,
+) -> tuple[_Bills, _Bills, bool]:
+    """Returns the sales, the purchases, and whether `customer` asks as a buyer."""
+
+    def sums(
+        of: list[AccountId], side: Side, sources: set[bytes] | None = None
+    ) -> Iterator[tuple[Exported, Any]]:
+        for each in exported_of(opened, kept, of, period):
+            bounds = period.from_ns, period.to_ns
+            selection = Selection([each.account], *bounds, side, counterparties=sources)
+            yield each, invoice_sums(kept, selection, None, by_model=by_model or bool(customer))
+
+    payers: dict[bytes, bytes] = {}
+    for account in accounts:
+        payers.update(kept.sponsored(account).items())
+    own = set().union(*(kept.given(each) for each in accounts))
+    paying = [each for each in accounts if each not in own]
+    is_self = customer == opened.book.principal_name(opened.client.signer.principal)
+    wanted = set(paying) if is_self else _accounts(opened, customer)
+    sources = {each for each in (*wanted, *payers) if payers.get(each, each) in wanted}
+    found = bills_from(sums(accounts, Side.CREDIT, sources if customer else None), payers, own)
+    named = [each for each in paying if each in wanted]
+    is_buyer = bool(named) and (is_self or not found)
+    purchases = purchases_from(sums(named or paying, Side.DEBIT)) if is_buyer or not found else {}
+    return found, purchases, is_buyer
 
 
 def _bounds(month: str) -> tuple[str, str]:

@@ -3,6 +3,7 @@
 import csv
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
+from datetime import date
 from enum import StrEnum
 from pathlib import Path
 from typing import Annotated, Final
@@ -31,9 +32,10 @@ from tallystick.cli.support.session import Session
 from tallystick.errors import ConfigurationError, InvalidArgument
 from tallystick.reading.price_comparison import SOLD_AS, RegisteredName, providers_of
 from tallystick.statements import finops_focus_export
-from tallystick.statements.invoice import write_invoice
-from tallystick.statements.posting import Posting
+from tallystick.statements.invoice import Sum, write_sums
+from tallystick.statements.posting import Posting, Side
 from tallystick.statements.projection_sync import compare
+from tallystick.statements.reports import Selection, invoice_sums
 from tallystick.statements.sqlite_projection import Projection
 from tallystick.statements.table import (
     Exported,
@@ -127,7 +129,8 @@ def export(
                 )
             job = _Job(opened, kept, accounts, period, out, reader, overwrite=overwrite)
             try:
-                count, usage_count = job.write(kind, service, is_daily=daily)
+                with kept.snapshot():
+                    count, usage_count = job.write(kind, service, is_daily=daily)
             except OSError as error:
                 raise ConfigurationError(f"Failed to write {out}: {error}.") from error
             why = job.why_no_charges() if kind is Format.FOCUS and not count else ""
@@ -173,7 +176,8 @@ class _Job:
                 usage = write_usage_csv(paths[1], exported, names, zone=zone, reader=reader)
                 return count, usage
             if kind is Format.INVOICE:
-                return write_invoice(paths[0], exported, names, zone=zone, reader=reader), 0
+                made = [(of, self._sums(of.account)) for of in exported]
+                return write_sums(paths[0], made, names, zone, reader), 0
             owner_name = self.opened.book.principal_name
             count = finops_focus_export.write_focus(
                 paths[0],
@@ -188,6 +192,13 @@ class _Job:
                 reader=reader,
             )
             return count, 0
+
+    def _sums(self, account: AccountId) -> dict[tuple[date, Side, bytes, bytes], Sum]:
+        bounds, zone = (self.period.from_ns, self.period.to_ns), self.period.zone
+        bought, sold = (
+            invoice_sums(self.kept, Selection([account], *bounds, side), zone) for side in Side
+        )
+        return sold | bought
 
     def _exported(self) -> Iterator[Exported]:
         return exported_of(self.opened, self.kept, self.accounts, self.period)
@@ -260,9 +271,11 @@ def _names(opened: Session, grants: Mapping[AccountId, str]) -> Names:
             texts.update(texts_of(opened, [name]))
         return texts[name]
 
+    accounts = {entry.id: name for name, entry in reversed(opened.book.accounts.items())}
+
     def account(account: bytes) -> str:
         known = AccountId(account)
-        return grants.get(known) or opened.book.account_name(known)
+        return grants.get(known) or accounts.get(known) or known.hex()
 
     def principal(principal: bytes) -> str:
         return opened.book.principal_name(PrincipalId(principal))

@@ -4,6 +4,7 @@
 account paid for under `out`. The ledger does not record the cost of individual meters.
 """
 
+import threading
 from collections.abc import Mapping, Sequence
 from typing import Annotated, Any, Final
 
@@ -13,6 +14,7 @@ from tallystick.cli.support.options import Options
 from tallystick.cli.support.output import CommandFailed, Report, Table
 from tallystick.cli.support.record_descriptions import Names
 from tallystick.cli.support.report_period import (
+    FILE_NAME,
     AccountsOption,
     FromOption,
     Period,
@@ -29,11 +31,13 @@ from tallystick.cli.support.report_period import (
 )
 from tallystick.cli.support.session import Session
 from tallystick.cli.support.statement_layout import Sheet
-from tallystick.statements.projection_sync import Compared, compare
+from tallystick.statements.projection_sync import Compared, compare, follow
+from tallystick.statements.sqlite_projection import Projection
 from tallystick.statements.statement import BREAKDOWNS, Flow, Statement
 from tallystick_ledger.ids import AccountId
 
 app = typer.Typer(help="Show what accounts received and paid in a period.")
+follow_app = typer.Typer(help="Keep the local history cache current.")
 
 # Breakdowns that are omitted if no posting has a value for them.
 _OPTIONAL_BREAKDOWNS: Final = frozenset({"source", "end_state", "card", "grant", "model"})
@@ -78,6 +82,22 @@ def statement(
                 "The statement does not reconcile with the ledger.",
                 advice="Rebuild the local history cache with --rebuild.",
             )
+
+
+@follow_app.command("follow")
+def follow_accounts(
+    options: Options, account: AccountsOption = None, principal: PrincipalOption = ""
+) -> None:
+    """Keep the local history cache current until interrupted, so that bills start from it."""
+    with options.session(owner=owner_of(account, principal)) as opened:
+        accounts = accounts_of(opened, account, principal)
+        path = opened.directory / FILE_NAME
+        with Projection(path, opened.client.ledger_id) as kept:
+            options.report(
+                {"accounts": [each.hex() for each in accounts], "cache": str(path)},
+                f"Keeping {path} current. Press Ctrl-C to stop.",
+            )
+            follow(opened.client, kept, accounts, threading.Event())
 
 
 def _is_right(made: list[Statement], compared: Compared) -> bool:

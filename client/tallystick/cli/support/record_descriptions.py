@@ -131,6 +131,8 @@ class Names:
     have_ids: bool = False
     more: Mapping[AccountId, str] = field(default_factory=dict)
     _units: dict[AccountId, UnitId | None] = field(default_factory=dict)
+    _accounts: dict[AccountId, str] = field(default_factory=dict)
+    _indexed_count: int = 0
     _payees: dict[tuple[bytes, bytes], tuple[str, Callable[[int], str]]] | None = None
 
     @classmethod
@@ -148,9 +150,12 @@ class Names:
 
     def called(self, account: AccountId) -> str:
         """Returns an account's display name, or "" if it has none."""
-        name = self.book.account_name(account)
-        if name != account.hex():
-            return name
+        if len(self.book.accounts) != self._indexed_count:
+            entries = reversed(self.book.accounts.items())  # an account's first name wins
+            self._accounts = {entry.id: name for name, entry in entries}
+            self._indexed_count = len(self.book.accounts)
+        if account in self._accounts:
+            return self._accounts[account]
         if account in self.more:
             return self.more[account]
         units = self.book.units.items()

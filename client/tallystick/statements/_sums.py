@@ -1,0 +1,165 @@
+"""The projection's tables of charges and their sums, and how a period is read from them.
+
+`charge` has a row for each record and counterparty. Three tables sum those rows:
+
+    quarter            by quarter of an hour and model, for all customers together
+    customer_quarter   by quarter of an hour and every dimension, ordered by customer
+    month              by month and every dimension
+
+Every UTC offset in use is a multiple of 15 minutes, so quarters add up to days in any zone. `month`
+covers only the time that belongs to the month in every zone. Whatever part of a period a table does
+not cover is read from `charge`, so any period is exact.
+
+SQLite cannot add 128-bit integers. A row therefore holds 32 bits of each value, and a larger value
+continues in rows with a larger `shift`. That is exact for 2^31 charges in one sum, beyond which a
+query fails. The values are the fields of `Sum`, followed by the quantities of the account's meters
+in order of first use. They continue in rows with a larger `first_value` if they do not fit.
+"""
+
+import sqlite3
+from collections.abc import Iterator, Sequence
+from datetime import UTC
+from enum import IntEnum
+from typing import Final
+
+from tallystick.statements.invoice import Sum
+from tallystick.texts.timestamps import LAST_NS, month_of
+from tallystick_ledger.limits import ID_BYTES
+
+QUARTER_NS: Final = 900 * 10**9
+_HOUR_NS: Final = 3_600 * 10**9
+_LIMB_BITS: Final = 32
+_LIMB: Final = 1 << _LIMB_BITS
+_WIDTH: Final = 12  # seven meters fit in the first row
+_VALUES: Final = [f"v{index}" for index in range(_WIDTH)]
+FIELD_COUNT: Final = 5
+CHARGES, CHARGED, GIVEN_BACK, ESTIMATES, ESTIMATED = range(FIELD_COUNT)
+Values = list[int | None]  # None for a meter that was not used
+
+VALUES: Final = ", ".join(_VALUES)
+SUMS: Final = ", ".join(f"sum({each})" for each in _VALUES)
+_KEYS: Final = {
+    "quarter": "account, start_ns, side, kind, model",
+    "customer_quarter": "account, customer, start_ns, side, kind, counterparty, model, end_user",
+    "month": "account, start_ns, side, kind, counterparty, model, customer, end_user",
+}
+TABLES: Final = ("charge", "sponsored", *_KEYS)
+SCHEMA: Final = f"""
+CREATE TABLE charge (
+    account, sequence, line, start_ns, side, kind, counterparty, customer, model, end_user, cited,
+    first_value, shift, {VALUES}, PRIMARY KEY (account, sequence, line)
+) WITHOUT ROWID;
+CREATE INDEX charge_by_time ON charge (account, start_ns);
+CREATE INDEX charge_by_customer ON charge (account, customer);
+CREATE INDEX charge_by_cited ON charge (account, cited) WHERE cited != 0;
+CREATE TABLE sponsored (
+    account, grant_account, payer, sequence, PRIMARY KEY (account, grant_account, payer)
+) WITHOUT ROWID;
+""" + "".join(
+    f"CREATE TABLE {table} ({key}, first_value, shift, sequence, {VALUES}, "
+    f"PRIMARY KEY ({key}, first_value, shift)) WITHOUT ROWID;"
+    for table, key in _KEYS.items()
+)
+INSERT: Final = f"INSERT INTO charge VALUES ({', '.join('?' * (13 + _WIDTH))})"  # noqa: S608
+_ADD: Final = ", ".join(f"{v} = coalesce({v} + excluded.{v}, {v}, excluded.{v})" for v in _VALUES)
+
+
+class EntryKind(IntEnum):
+    """What a record means for reports."""
+
+    CHARGE = 0
+    CORRECTION = 1  # a refund, an accepted dispute or a repricing
+    USAGE = 2  # usage for which nothing was paid
+    TRANSFER = 3  # any other change of the balance, such as a top-up
+
+
+def split(values: Values) -> Iterator[tuple[int | None, ...]]:
+    """Yields `(first_value, shift, *columns)` for each row that is needed to store `values`."""
+    for first in range(0, len(values), _WIDTH):
+        rest = values[first : first + _WIDTH]
+        rest += [None] * (_WIDTH - len(rest))
+        shift = 0
+        while max(map(abs, filter(None, rest)), default=0) >= _LIMB:
+            yield first, shift, *(each and each % _LIMB for each in rest)
+            rest = [each and each >> _LIMB_BITS for each in rest]
+            shift += _LIMB_BITS
+        if rest.count(None) < _WIDTH:
+            yield first, shift, *rest
+
+
+def add_row(total: Sum, row: Sequence[int], meters: Sequence[bytes]) -> None:
+    """Adds a row in the form of `split`, or a sum of such rows, to `total`."""
+    first, shift, *values = row
+    if first == 0:
+        total.charges += values[CHARGES] << shift
+        total.charged += values[CHARGED] << shift
+        total.given_back += values[GIVEN_BACK] << shift
+        total.estimates += values[ESTIMATES] << shift
+        total.estimated += values[ESTIMATED] << shift
+    own = meters[first - FIELD_COUNT :] if first else meters
+    for meter, value in zip(own, values if first else values[FIELD_COUNT:], strict=False):
+        if value is not None:
+            total.used[meter] = total.used.get(meter, 0) + (value << shift)
+
+
+def meters_of(db: sqlite3.Connection, account: bytes) -> list[bytes]:
+    (data,) = db.execute("SELECT meters FROM account WHERE account = ?", (account,)).fetchone()
+    return [data[at : at + ID_BYTES] for at in range(0, len(data), ID_BYTES)]
+
+
+def roll_up(db: sqlite3.Connection, account: bytes, from_ns: int) -> None:
+    """Adds an account's rows of `charge` from `from_ns` on to the three tables of sums."""
+    quarter = f"start_ns / {QUARTER_NS} * {QUARTER_NS}"
+    jobs = [(table, quarter, from_ns, LAST_NS) for table in ("quarter", "customer_quarter")]
+    for start, end in _months(db, account, from_ns, LAST_NS):
+        jobs.append(("month", f"0 + {start}", max(start, from_ns), end))
+    for table, start_ns, since, until in jobs:
+        key = f"{_KEYS[table]}, first_value, shift"
+        own = key.replace("start_ns", start_ns)
+        db.execute(
+            f"INSERT INTO {table} SELECT {own}, sequence, {VALUES} "  # noqa: S608
+            "FROM charge INDEXED BY charge_by_time "
+            "WHERE account = ? AND start_ns >= ? AND start_ns < ? "
+            f"ON CONFLICT ({key}) DO UPDATE SET {_ADD}",
+            (account, since, until),
+        )
+
+
+def next_charge_ns(db: sqlite3.Connection, account: bytes, from_ns: int) -> int:
+    """Returns the time of the account's first row from `from_ns` on, or `LAST_NS`."""
+    query = "SELECT min(start_ns) FROM charge WHERE account = ? AND start_ns >= ?"
+    (found,) = db.execute(query, (account, min(from_ns, LAST_NS))).fetchone()
+    return LAST_NS if found is None else int(found)
+
+
+def next_sequence(db: sqlite3.Connection, account: bytes, from_ns: int) -> int:
+    """Returns the sequence number of the account's first row from `from_ns` on, or `LAST_NS`."""
+    query = "SELECT sequence FROM charge WHERE account = ? AND start_ns >= ? ORDER BY start_ns"
+    found = db.execute(f"{query} LIMIT 1", (account, from_ns)).fetchone()
+    return LAST_NS if found is None else int(found[0])
+
+
+def _months(
+    db: sqlite3.Connection, account: bytes, from_ns: int, to_ns: int
+) -> Iterator[tuple[int, int]]:
+    """Yields, for each month with charges, the time that is in it from UTC-12 to UTC+14."""
+    while (from_ns := next_charge_ns(db, account, from_ns)) < to_ns:
+        start, from_ns = month_of(from_ns, UTC)
+        yield start + 12 * _HOUR_NS, from_ns - 14 * _HOUR_NS
+
+
+def cover(
+    db: sqlite3.Connection, table: str, account: bytes, from_ns: int, to_ns: int
+) -> Iterator[tuple[str, int, int]]:
+    """Splits a period into ranges of `start_ns` in `table` and, for the rest, in `charge`."""
+    if next_charge_ns(db, account, to_ns) == LAST_NS:
+        to_ns = LAST_NS  # the same rows, and a month so far can be read from `month`
+    spans = [(from_ns + -from_ns % QUARTER_NS, to_ns - to_ns % QUARTER_NS)]
+    if table == "month":
+        spans = list(_months(db, account, from_ns, to_ns))
+    for start, end in spans:
+        if from_ns <= start < end <= to_ns:
+            yield "charge", from_ns, start
+            yield table, start, end
+            from_ns = end
+    yield "charge", from_ns, to_ns

@@ -1,0 +1,277 @@
+"""The sums that the projection keeps while booking agree with its postings."""
+
+import sqlite3
+import threading
+from collections import Counter
+from contextlib import closing
+from dataclasses import replace
+from datetime import date
+from functools import partial
+from itertools import pairwise
+from random import Random
+
+import pytest
+from tests.client.statements.calls import INPUT, LEDGER, OWNER, SHOP, UNIT, Calls, an_id
+from tests.client.statements.histories import random_ledger
+from tests.client.statements.test_projection import BLOCKS, END_NS, project
+
+from tallystick.errors import InvalidArgument
+from tallystick.statements import reports, sqlite_projection
+from tallystick.statements._booking import Batch
+from tallystick.statements.export_rows import Exported
+from tallystick.statements.invoice import Sum, sums_of
+from tallystick.statements.posting import CHARGES, GIVES_BACK, Side
+from tallystick.statements.reports import Check, Dimension, EntryKind, Group, Selection
+from tallystick.statements.sqlite_projection import Projection
+from tallystick.texts.timestamps import in_zone, parse_instant, parse_zone, start_of
+
+ZONES = ("UTC", "Asia/Shanghai", "Asia/Kathmandu", "America/New_York")
+SEEDS = [7, *(pytest.param(seed, marks=pytest.mark.thorough) for seed in range(20, 23))]
+ACME, BETA, SMALL, LARGE, KEY, OTHER_KEY = map(an_id, range(6))
+NOON = parse_instant("2026-11-10T12:00")
+SALES = Selection([SHOP])
+
+
+def booked(calls, path=":memory:"):
+    projection = Projection(path, LEDGER)
+    projection.add(SHOP, OWNER, UNIT)
+    projection.book(SHOP, calls.entries, 0)
+    return projection
+
+
+def total(projection, selection, *by):
+    found = Sum()
+    for each in reports.sums(projection, selection, *by).values():
+        found.add(each)
+    return found
+
+
+def from_postings(projection, account, from_ns, to_ns, zone):
+    period = account, from_ns, to_ns
+    rows = projection.postings(*period), projection.usages(*period)
+    other = partial(projection.counterparty, account)
+    return sums_of(Exported(account, OWNER, "", 0, *rows, None, other), zone)
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_sums_equal_statements_and_invoices_from_postings(seed):
+    made, zone = random_ledger(seed, BLOCKS), parse_zone("Asia/Kathmandu")
+    with project(made) as projection:
+        for account in projection.accounts():
+            times = [each.timestamp_ns for each in made.histories[account]] or [1]
+            for period in (0, END_NS), (times[len(times) // 3], times[-1]):
+                expected = from_postings(projection, account, *period, zone)
+                causes = projection.statement(account, *period).flows["cause"]
+                for side in Side:
+                    selection = Selection([account], *period, side)
+                    found = reports.invoice_sums(projection, selection, zone)
+                    assert found == {key: each for key, each in expected.items() if key[1] is side}
+                    summed = total(projection, selection, Dimension.CUSTOMER, Dimension.END_USER)
+                    back = Side.DEBIT if side is Side.CREDIT else Side.CREDIT
+                    assert summed.charged == posted(causes, CHARGES, side)
+                    assert summed.given_back == posted(causes, GIVES_BACK, back)
+                    assert summed == total(projection, selection)
+            projection.note_check(account, 5, agrees=True)
+            assert reports.check(projection, account) == Check(agrees=True, log_time_ns=5)
+
+
+def posted(flows, causes, side):
+    return sum(getattr(flows[each].change, f"{side}s_posted") for each in causes & flows.keys())
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_the_fast_paths_agree_with_the_general_path(seed, monkeypatch):
+    def rows():
+        with project(random_ledger(seed, BLOCKS)) as random, booked(november_calls(40)) as calls:
+            return random.rows(), calls.rows()
+
+    fast = rows()
+    monkeypatch.setattr(Batch, "_reserve_fast_path", lambda *_: None)
+    monkeypatch.setattr(Batch, "_capture_fast_path", lambda *_: None)
+    assert rows() == fast
+
+
+def november_calls(count):
+    """Calls around a month in which New York's clocks go back, and on both sides of midnights."""
+    rng, calls = Random(1), Calls()
+    first, last = parse_instant("2026-10-30"), parse_instant("2026-12-03")
+    times = {rng.randrange(first, last) for _ in range(count)}
+    for zone in map(parse_zone, ZONES):
+        for day in date(2026, 11, 1), date(2026, 11, 2), date(2026, 12, 1):
+            times |= {start_of(day, zone) - 2, start_of(day, zone)}
+    for at_ns in sorted(times):
+        ids = rng.choice([SMALL, LARGE]), rng.choice([KEY, OTHER_KEY])
+        calls.charge(at_ns, rng.choice([ACME, BETA]), rng.randrange(1, 2**40), *ids)
+    return calls
+
+
+@pytest.fixture(scope="module")
+def november():
+    with booked(november_calls(200)) as projection:
+        yield projection
+
+
+@pytest.mark.parametrize("name", ZONES)
+def test_days_add_up_to_the_month(november, name):
+    zone = parse_zone(name)
+    period = start_of(date(2026, 11, 1), zone), start_of(date(2026, 12, 1), zone)
+    expected = Counter()
+    for each in november.postings(SHOP, *period):
+        expected[in_zone(each.timestamp_ns, zone).date()] += each.posted_change
+    month = november.statement(SHOP, *period).movements.change.credits_posted
+    everybody = Selection([SHOP], *period)
+    # Each of these reads another table.
+    for selection, by in (
+        (everybody, ()),
+        (everybody, (Dimension.END_USER,)),
+        (replace(everybody, customers=[ACME, BETA]), ()),
+    ):
+        days = Counter()
+        for group, each in reports.sums(november, selection, Dimension.DAY, *by, zone=zone).items():
+            days[group.day] += each.charged
+        assert days == expected
+        assert days.total() == total(november, selection, *by).charged == month
+
+
+def test_sums_of_large_amounts_and_many_meters_are_exact():
+    calls, used = Calls(), {an_id(100 + number): 2**64 - 1 - number for number in range(32)}
+    for number in range(3):
+        calls.charge(NOON + 10 * number, ACME, 2**126 - 1, SMALL, used=used)
+    expected = Sum(3, 3 * (2**126 - 1), used={meter: 3 * each for meter, each in used.items()})
+    with booked(calls) as projection:
+        assert total(projection, SALES) == total(projection, SALES, Dimension.CUSTOMER) == expected
+        assert [each.total.used for each in reports.charges(projection, SALES)] == [used] * 3
+
+
+@pytest.mark.parametrize("page_size", [1, 100])
+def test_a_refund_belongs_to_the_charge_that_it_cites(page_size):
+    calls = Calls()
+    first = calls.charge(NOON, ACME, 100, SMALL, KEY)
+    other = calls.charge(NOON + 10, ACME, 200, LARGE, OTHER_KEY)
+    refunds = [calls.refund(NOON + 20 + amount, ACME, amount, first) for amount in (10, 20)]
+    with booked(Calls()) as projection:
+        for at in range(0, len(calls.entries), page_size):
+            projection.book(SHOP, calls.entries[at : at + page_size], 0)
+        by = Dimension.PROVIDER, Dimension.MODEL, Dimension.END_USER
+        found = reports.sums(projection, SALES, *by)
+        assert {group: (each.charged, each.given_back) for group, each in found.items()} == {
+            Group(UNIT, provider=SHOP, model=SMALL, end_user=KEY): (100, 30),
+            Group(UNIT, provider=SHOP, model=LARGE, end_user=OTHER_KEY): (200, 0),
+        }
+        own = replace(SALES, customers=[ACME], end_users=[KEY])
+        charge = reports.charge(projection, own, first)
+        assert (charge.total.charged, charge.total.used[INPUT]) == (100, 7)
+        assert [(each.sequence, each.kind, each.cited) for each in charge.corrections] == [
+            (each, EntryKind.CORRECTION, first) for each in refunds
+        ]
+        for hidden in other, first + 1, -1, 2**64:
+            assert reports.charge(projection, own, hidden) is None
+
+
+def test_pages_list_each_selected_charge_once(november):
+    selection = replace(SALES, from_ns=NOON, customers=[ACME], models=[SMALL], end_users=[KEY])
+    found = reports.charges(november, selection, limit=4)
+    while page := reports.charges(november, selection, before=found[-1].sequence, limit=4):
+        found += page
+    assert all(newer.sequence > older.sequence for newer, older in pairwise(found))
+    assert {(each.customer, each.model, each.end_user) for each in found} == {(ACME, SMALL, KEY)}
+    assert len(found) == total(november, selection).charges > 8
+    for nothing in (
+        replace(SALES, end_users=[]),
+        replace(SALES, providers=[ACME]),
+        Selection([ACME]),
+    ):
+        assert (reports.charges(november, nothing), reports.sums(november, nothing)) == ([], {})
+    with pytest.raises(InvalidArgument, match="Invalid limit: 0"):
+        reports.charges(november, SALES, limit=0)
+
+
+def test_the_check_fails_until_compared_and_for_changed_sums():
+    with booked(november_calls(1)) as projection:
+        assert reports.check(projection, SHOP) == Check(agrees=False, log_time_ns=0)
+        projection.note_check(SHOP, 5, agrees=True)
+        assert reports.check(projection, SHOP).agrees
+        projection._db.execute("UPDATE quarter SET v1 = v1 + 1")
+        assert not reports.check(projection, SHOP).agrees
+
+
+def test_readers_and_a_writer_do_not_wait_for_each_other(tmp_path, monkeypatch):
+    monkeypatch.setattr(sqlite_projection, "_BUSY_S", 0)
+    path, calls = tmp_path / "cache", Calls()
+    calls.charge(NOON, ACME, 1, SMALL)
+
+    def read_during_the_write():
+        yield from calls.entries
+        with Projection(path, LEDGER) as opened:
+            assert total(opened, SALES).charged == 1
+
+    with booked(calls, path) as writer, Projection(path, LEDGER) as reader:
+        calls.charge(NOON + 10, ACME, 2, SMALL)
+        with reader.snapshot():
+            export = reader.postings(SHOP, 0, END_NS)
+            next(export)
+            writer.book(SHOP, read_during_the_write(), 0)
+            assert (total(reader, SALES).charged, len(list(export))) == (1, 2)
+        assert total(reader, SALES).charged == 3
+        assert {each.stat().st_mode & 0o777 for each in tmp_path.iterdir()} == {0o600}
+
+
+def test_concurrent_writers_of_a_new_file_book_each_charge_once(tmp_path):
+    calls, found = november_calls(10), []
+
+    def write():
+        with booked(calls, tmp_path / "cache") as projection:
+            found.append(total(projection, SALES).charges)
+
+    threads = [threading.Thread(target=write) for _ in range(4)]
+    for each in threads:
+        each.start()
+    for each in threads:
+        each.join()
+    assert found == [len(calls.entries) // 2] * 4
+
+
+def write_released(path, projection):
+    """Writes a projection's data to a file as releases 0.2.0 and 0.3.0 stored it."""
+    rows = projection.rows()
+    widths = {"account": 6, "day": 3, "origin": 6, "posting": 22, "usage": 11}
+    with closing(sqlite3.connect(path)) as db, db:
+        db.executescript(sqlite_projection._SCHEMA)  # version 5 only adds to it
+        db.execute("CREATE TABLE counted (account, hold, lines, is_over)")
+        for table, *row in rows:
+            if table == "meta":
+                db.execute("INSERT INTO meta VALUES (4, ?)", row[1:])
+            if table == "origin" and (row[8] or row[9]):
+                db.execute("INSERT INTO counted VALUES (?, ?, ?, ?)", (*row[:2], *row[8:]))
+            if table in widths and (table != "origin" or row[2]):
+                marks = ", ".join("?" * widths[table])
+                db.execute(f"INSERT INTO {table} VALUES ({marks})", row[: widths[table]])
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_a_released_file_is_migrated_without_the_ledger_and_continues(seed, tmp_path):
+    made, path = random_ledger(seed, BLOCKS), tmp_path / "cache"
+    halves = {account: each[: len(each) * 2 // 3] for account, each in made.histories.items()}
+    with project(
+        replace(made, histories={row.account: [] for row in made.state.accounts} | halves)
+    ) as half:
+        write_released(path, half)
+        with Projection(path, made.ledger_id) as migrated:
+            assert contents(migrated) == contents(half)
+    with Projection(path, made.ledger_id) as migrated, project(made) as whole:
+        for account in migrated.accounts():
+            migrated.book(account, made.histories[account], 0)
+        assert contents(migrated) == contents(whole)
+
+
+def contents(projection):
+    return [
+        (
+            projection.followed(account).columns,
+            projection.sponsored(account),
+            list(projection.postings(account, 0, END_NS)),
+            list(projection.usages(account, 0, END_NS)),
+            [reports.invoice_sums(projection, Selection([account], side=s), None) for s in Side],
+        )
+        for account in projection.accounts()
+    ]
