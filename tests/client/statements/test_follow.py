@@ -2,14 +2,13 @@
 
 import threading
 import time
-from dataclasses import replace
 from pathlib import Path
 
 import pytest
 from tests.client.test_cli import Run, cluster, run
 from tests.client.test_market_commands import at_once
 
-from tallystick import Client, read_key_file
+from tallystick import Client
 from tallystick.cli.support.report_period import FILE_NAME
 from tallystick.errors import AccessDenied, ConnectionFailed
 from tallystick.profile import find_profile
@@ -36,14 +35,11 @@ def test_a_follower_books_new_charges(run: Run, tmp_path: Path, scope: str) -> N
     ok("account open alice bob --unit USD")
     ok("issue alice.usd 100 USD")
     ok("card publish --from prices.csv --provider bob --in 0 -k bob")
-    ok("key new small.key")
-    ok(f"key add small.key --scope {scope} -k bob")
+    ok(f"key add small --scope {scope} -k bob")
     card = ok("card list -k bob --json").json["cards"][0]["card"]
     directory, stop, tag = find_profile(None).parent, threading.Event(), bytes(range(16))
-    book = load_book(directory)
-    shop, path = book.account("bob.usd"), directory / FILE_NAME
-    key = replace(read_key_file(tmp_path / "small.key"), principal=book.principal("bob"))
-    client = Client.from_profile(directory, signer=key.signer())
+    shop, path = load_book(directory).account("bob.usd"), directory / FILE_NAME
+    client = Client.from_profile(directory, key="small")
 
     def follow():
         with Projection(path, client.ledger_id) as own:

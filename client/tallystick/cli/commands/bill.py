@@ -84,13 +84,11 @@ def bill(
             meter for bill in found.values() for m in bill.models.values() for meter in m.used
         }
         texts = texts_of(opened, models | meters)
+    if options.as_json:
+        view, bills = "buyer" if is_buyer else "seller", _data(found, names, texts)
+        options.report({"month": month, "time_zone": zone, "view": view, "bills": bills}, "")
+        return
     title = f"{customer or 'all customers'}, {month}, {zone}"
-    data = {
-        "month": month,
-        "time_zone": zone,
-        "view": "buyer" if is_buyer else "seller",
-        "bills": _data(found, names, texts) if options.as_json else [],
-    }
     summary = f"{title}: {_total(found, 'total') or 'nothing'}."
     if estimates := sum(each.estimates for each in found.values()):
         amount = _total(found, "estimated")
@@ -101,7 +99,7 @@ def bill(
             f"tallystick bill {own_name} --month {month}"
         )
     table = _by_model(found, texts) if customer else _by_customer(found, names)
-    options.print(Report(data, summary, table=table))
+    options.print(Report({}, summary, table=table))
 
 
 def _read(
