@@ -288,4 +288,5 @@ async def test_a_key_with_a_region_is_refused(hook: ModuleType, place: Place) ->
     """LiteLLM chooses the deployment, so the gateway cannot know its region."""
     ApiKeys(place.directory).restrict("ann", Restrictions(regions=["eu"]))
     async with running(hook, place) as proxy:
-        assert (await refusal(proxy))[0] == 403
+        with pytest.raises(hook.Refusal, match="region"):
+            await proxy.ask()

@@ -16,6 +16,7 @@ from tests.gateway.test_x402 import agent  # noqa: F401 - a fixture
 
 from tallystick import AsyncClient, NameKind, Quote, Reserve
 from tallystick_gateway import ApiKeys, Gateway, Restrictions, limits
+from tallystick_gateway.providers import Members
 
 thorough = pytest.mark.thorough
 LATER = [*HELLO, {"role": "assistant", "content": "Hi."}, {"role": "user", "content": "More."}]
@@ -428,7 +429,7 @@ async def test_a_provider_that_captures_a_hold_itself_is_removed(
         running = asyncio.create_task(place.chat(gateway, stream=True))
         await until(lambda: a.model.asked)
         (hold,) = await hub.client.holds.list_open(a.file.account_id, signer=a.owner)
-        quote = Quote(place.sent(Reserve)[0].quote)
+        quote = Quote(hub.client.ledger_id, place.sent(Reserve)[0].quote)
         await hub.client.holds.capture_usage(hold.hold, "output=90", quote=quote, signer=a.owner)
         a.model.breaks_after = None if breaks_after is None else 1
         a.model.goes_on.set()
