@@ -9,7 +9,8 @@ manual.
 Imports run downwards through this list:
 
     commands, cli/, server, litellm_hook       entry points
-    workers, housekeeping, reload, replicas    processes, and their periodic work
+    workers, recovery, replicas                processes, and how they start
+    housekeeping, reload                       periodic work
     http/                                      connections, endpoints, and the relay of each call
     setup, joining, administration             adds gateways, providers and customers
     service, routing/, paid_call, x402         chooses an upstream, and holds the money for it

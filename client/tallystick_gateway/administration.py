@@ -170,7 +170,7 @@ class Administration:
             "state": "removed" if member.is_removed else state,
             "upstreams": {model: route.upstream for model, route in file.routes.items()},
             "unit": self._settings.unit,
-            **{name: self._decimal(amount) for name, amount in amounts.items()},
+            **{name: file.fee_card and self._decimal(x) for name, x in amounts.items()},
         }
 
     async def _scope_of(self, signer: Signer, reader: Signer) -> Scope | None:

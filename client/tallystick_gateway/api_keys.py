@@ -286,7 +286,7 @@ class ApiKeys:
             rows.append(row | {"sealed": cipher.encrypt(signer.key.seed if signer else b"", row)})
         if rows:
             change.connection.execute(API_KEYS.insert(), rows)
-            customers = [{each: row[each] for each in CUSTOMERS.c.keys()} for row in rows]  # noqa: SIM118
+            customers = [{x.name: row[x.name] for x in CUSTOMERS.columns} for row in rows]
             add = self.database.insert(CUSTOMERS).on_conflict_do_nothing()
             change.connection.execute(add, customers)
 

@@ -101,6 +101,9 @@ class Housekeeping:
         member, service, account = provider.member, self._service, provider.payee.account
         fee_card = member and member.file.fee_card_id
         card = fee_card and await self._client.cards.read(fee_card)
+        if provider.payee.has_left and account in self._latest:  # nothing can be collected any more
+            del self._latest[account]
+            service.metrics.arrears.labels(provider.name).set(0)
         if not (member and card) or provider.payee.has_left:
             return
         totals, own = (

@@ -57,7 +57,7 @@ UNPRICED_CACHE_S: Final = 1.0
 
 # Holds that are placed for one call, and likewise holds that the ledger may refuse.
 MAX_ATTEMPTS: Final = 3
-# An upstream comes last for this long after it has failed the calls of so many customers.
+# An upstream comes last for this long after it has failed the calls of this many customers.
 UNHEALTHY_S: Final = 30.0
 UNHEALTHY_CUSTOMERS: Final = 2
 # Prices are compared for this much output if a request sets no cap.
@@ -67,8 +67,8 @@ PROMPT_CACHE_S: Final = 600.0
 # The pause between writes of conversations to the database.
 CONVERSATION_BATCH_S: Final = 0.05
 # A hub trusts the counts of a joined provider only so far: a hold grows to at most this many times
-# its first amount. A hold that is this many times dearer than the input and output prices suggest
-# counts against the provider's rank.
+# its first amount. A hold that is this many times more expensive than the input and output prices
+# suggest counts against the provider's rank.
 MAX_HOLD_FACTOR: Final = 4
 # Distinct servers of one provider. `/health` asks all of them.
 MAX_PROVIDER_SERVERS: Final = 32

@@ -34,11 +34,12 @@ from tallystick_gateway.billing.hold_journal import Journal
 from tallystick_gateway.billing.holds import Holds
 from tallystick_gateway.billing.payer import Payee
 from tallystick_gateway.billing.pricing import Quotes, RateCards
-from tallystick_gateway.directory import journal_path, lock_directory, other_journals
+from tallystick_gateway.directory import journal_path, lock_directory
 from tallystick_gateway.errors import ConfigurationError, DatabaseUnavailable
 from tallystick_gateway.housekeeping import Housekeeping
 from tallystick_gateway.http.app import Application
 from tallystick_gateway.http.connection_limits import Connection, IdleConnections
+from tallystick_gateway.recovery import recover
 from tallystick_gateway.reload import Reloader
 from tallystick_gateway.routing.catalog import Catalog, Provider
 from tallystick_gateway.service import Service
@@ -164,7 +165,7 @@ async def open_service(
     reloader = Reloader(service, worker.file_settings, syncs_replicas=syncs)
     await reloader.start()
     stack.push_async_callback(holds.close)
-    await _recover(service, worker, releases=releases)
+    await recover(service, is_first=worker.is_first, releases=releases)
     gauge = service.metrics.gauge
     gauge("waiting", "Calls that wait for money", lambda: queue.waiting)
     gauge("ending", "Holds that the ledger has not ended yet", lambda: holds.ending)
@@ -196,32 +197,6 @@ async def _own_provider(client: AsyncClient, settings: Settings) -> tuple[Provid
         signer = read_key_file(settings.file(settings.price_key)).signer(client.principal)
         own.quotes = Quotes(client, signer, row.unit, settings.unit)
     return own, row.unit
-
-
-async def _recover(service: Service, worker: Worker, *, releases: bool) -> None:
-    """Ends the holds that earlier processes left open.
-
-    The first worker takes over all journals of the directory. With SQLite, no other machine can
-    have holds on the accounts, so it also releases those that are in no journal.
-    """
-    holds, journal = service.holds, service.holds.journal
-    payees = [each.payee for each in service.catalog.providers.values()]
-    others = other_journals(service.settings.directory) if worker.is_first else []
-    orphans = {}
-    if worker.is_first and not service.state.keys.database.is_remote:
-        known = {hold for each in (journal, *map(Journal, others)) for hold in each.open_holds}
-        orphans = await holds.find_orphans(payees, known)
-    if orphans and journal.is_new and not releases:
-        raise ConfigurationError(
-            f"The gateway's journal is missing, but its account has {len(orphans)} open holds. "
-            "They may be another gateway's, or this gateway's disk was wiped.",
-            advice="Give each gateway its own account. If this is the only one, start it with "
-            "--release, which makes the calls under these holds free.",
-        )
-    journal.compact()
-    for path in others:
-        journal.adopt(path)
-    holds.recover(payees, orphans)
 
 
 def run(

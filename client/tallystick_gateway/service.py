@@ -421,7 +421,7 @@ class Service:
 
 
 def _is_above(pricing: Pricing, request: Request, ceilings: Mapping[Group, int]) -> bool:
-    """Whether any meter is dearer than the ceiling of its group. A quote's "free" is 1."""
+    """Whether any meter costs more than the ceiling of its group. A quote's "free" is 1."""
     prices = pricing.per_million(request.prompt_bound()) if ceilings else {}
     return any(price > max(1, ceilings.get(meter.group, price)) for meter, price in prices.items())
 

@@ -9,7 +9,6 @@ import asyncio
 import json
 import logging
 import os
-import pickle
 import sys
 import threading
 import urllib.request
@@ -20,6 +19,7 @@ from typing import Final
 
 from prometheus_client import CollectorRegistry, Metric
 from prometheus_client.parser import text_string_to_metric_families
+from pydantic import TypeAdapter
 
 from tallystick import TallystickError
 from tallystick.texts.settings_files import listen
@@ -54,6 +54,9 @@ class Worker:
     socket: int | None = None
     is_first: bool = True
     file_settings: Settings | None = None
+
+
+_ORDERS: Final = TypeAdapter(tuple[Settings, Worker, bool])
 
 
 class Supervisor:
@@ -124,7 +127,9 @@ class Supervisor:
         )
         report = {"error": f"Worker {worker.index} ended before it was ready."}
         if process.stdin is not None and process.stdout is not None:
-            process.stdin.write(pickle.dumps((self._settings, worker, self._releases_strangers)))
+            process.stdin.write(
+                _ORDERS.dump_json((self._settings, worker, self._releases_strangers)) + b"\n"
+            )
             report = json.loads(await process.stdout.readline() or json.dumps(report))
         if "error" in report:
             raise ConfigurationError(report["error"], advice=report.get("advice", ""))
@@ -133,7 +138,7 @@ class Supervisor:
 
 def receive_orders() -> tuple[Settings, Worker, bool]:
     """Reads what the supervisor has sent, and makes this worker exit when the supervisor does."""
-    orders: tuple[Settings, Worker, bool] = pickle.load(sys.stdin.buffer)  # noqa: S301 - our parent
+    orders = _ORDERS.validate_json(sys.stdin.buffer.readline())
 
     def exit_with_supervisor() -> None:
         os.read(0, 1)

@@ -31,7 +31,6 @@ from math import inf
 from typing import Any, Final, TypeVar
 
 from tallystick import (
-    AccessDenied,
     AccountId,
     AsyncClient,
     ConnectionFailed,
@@ -409,22 +408,6 @@ class Holds:
     def count_uncharged(self, hold: HoldId, error: Exception) -> None:
         self.uncharged += 1
         _LOG.error("The hold %s was not charged: %s", hold.hex(), error)
-
-    async def find_orphans(
-        self, payees: Iterable[Payee], known: set[HoldId]
-    ) -> dict[HoldId, Payee]:
-        """Returns the open holds on the payees' accounts that are not in `known`.
-
-        Raises:
-            TallystickError: The ledger is unreachable, or the gateway's key may not read its
-                account.
-        """
-        found: dict[HoldId, Payee] = {}
-        for payee in payees:
-            with suppress(*(() if payee.is_own else (AccessDenied, LookupError))):
-                rows = await self.client.holds.list_open(payee.account, signer=payee.signer)
-                found |= {row.hold: payee for row in rows if row.payee_account == payee.account}
-        return {hold: payee for hold, payee in found.items() if hold not in known}
 
     def recover(self, payees: Iterable[Payee], orphans: Mapping[HoldId, Payee]) -> None:
         """Ends the holds in the journal, which an earlier process left open, and releases the

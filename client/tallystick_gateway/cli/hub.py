@@ -156,7 +156,8 @@ def join(
     is_published = (price or price_list) and not share_price_key
     options.report(
         {"name": name, "file": str(path), "account": file.account},
-        f"Send {path} to the hub in private, and keep a copy: it contains a METER key of yours."
+        f"Send {path} to the hub in private, and keep a copy: it contains a METER key, "
+        "which is valid for all of your accounts."
         + (" Your prices take effect in 70 seconds." if is_published else ""),
         [("account", account)],
     )
@@ -206,7 +207,12 @@ def providers(directory: Directory = DIRECTORY, as_json: JsonOption = False) -> 
     found = administer(directory, lambda each: each.providers())
     amounts = ("routed", "collected", "arrears")
     rows = [
-        (x["name"], x["state"], x["region"] or "-", *(f"{x[y]} {x['unit']}" for y in amounts))
+        (
+            x["name"],
+            x["state"],
+            x["region"] or "-",
+            *(f"{x[y]} {x['unit']}" if x[y] else "-" for y in amounts),
+        )
         for x in found
     ]
     table = Table(("name", "state", "region", "routed>", "commission>", "arrears>"), rows)

@@ -82,7 +82,7 @@ class Relay:
         self._has_delivered = self._has_left = self._is_cut = self._is_unrecorded = False
         self._loop = asyncio.get_running_loop()
         self._started_at = self._read_at = self._loop.time()
-        self._written_at: float = self._read_at if previous is None else previous._written_at  # noqa: SLF001
+        self.written_at: float = self._read_at if previous is None else previous.written_at
         self._may_fall_back = plan.may_fall_back
         # Without a stream, a server may take long before its headers, but not after them.
         self._silent_since = self._started_at if call.request.streams_upstream else inf
@@ -283,7 +283,7 @@ class Relay:
     async def _write(self, events: bytes, *, is_last: bool = False) -> None:
         if not self._may_fall_back:  # else it is a keep-alive, which belongs to no attempt
             events, self._preamble = self._preamble + events, b""
-        self._written_at = self._loop.time()
+        self.written_at = self._loop.time()
         await self._responder.write(events, is_last=is_last)
 
     async def _usage(self, on_abandoned: Callable[[], None]) -> Used | None:
@@ -364,7 +364,7 @@ class Relay:
         now, timeout_s = self._loop.time(), self._request.route.answer_timeout_s
         is_blocked = self._responder.is_blocked
         if is_blocked:  # the client is slow, not the server
-            self._read_at = self._written_at = now
+            self._read_at = self.written_at = now
         due = [self._read_at + timeout_s, self._call.hold.serve_until]
         if now >= due[0]:
             message = f"The model server sent nothing for {timeout_s:g} s."
@@ -378,9 +378,9 @@ class Relay:
                 message = f"The model server sent no token for {timeout_s:g} s."
                 self.abort(UpstreamError(504, "upstream_timeout", message))
         if self._request.is_stream and not self._has_left:
-            if now >= self._written_at + limits.KEEP_ALIVE_S:
-                self._written_at = now
+            if now >= self.written_at + limits.KEEP_ALIVE_S:
+                self.written_at = now
                 self._keep_alive = self._loop.create_task(self._write(self._request.api.keep_alive))
-            due.append(self._written_at + limits.KEEP_ALIVE_S)
+            due.append(self.written_at + limits.KEEP_ALIVE_S)
         wake_at = min((each for each in due if each > now), default=now + limits.KEEP_ALIVE_S)
         self._timer = self._loop.call_at(wake_at + _TIMER_SLACK_S, self._watch)

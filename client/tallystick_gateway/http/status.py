@@ -65,7 +65,7 @@ async def models(
 
 def model_list(service: Service, found: dict[str, list[Offer]], *, is_single: bool) -> Json:
     """Returns a model list that has the fields of both OpenAI's format and Anthropic's. A model's
-    own limits and prices are those of its cheapest provider.
+    own limits and prices come from its cheapest provider.
     """
     data = []
     for name, offers in found.items():
