@@ -58,6 +58,7 @@ nav:
       - guides/use-cases.md
       - guides/local-development.md
       - guides/gateway.md
+      - guides/routing.md
       - guides/metering.md
       - guides/sdk.md
       - guides/payments.md
@@ -74,6 +75,7 @@ nav:
   - Operations:
       - operations/deploy.md
       - operations/containers.md
+      - operations/gateway-database.md
       - operations/membership.md
       - operations/upgrade.md
       - operations/backup.md
