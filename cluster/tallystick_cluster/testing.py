@@ -48,7 +48,7 @@ class DevLedger:
     directory: Path
 
     def client(self, key: str = "acme") -> "Client":
-        """Creates a client that signs with the key `acme`, `shop` or `operator`."""
+        """Creates a client that signs with the key `acme`, `shop`, `operator` or a provider's."""
         from tallystick import Client  # noqa: PLC0415 - see above
 
         return Client.from_profile(self.directory, key=key)

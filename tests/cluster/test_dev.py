@@ -5,29 +5,35 @@ import subprocess
 import sys
 import urllib.error
 import urllib.request
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from pathlib import Path
 
 import pytest
+from anyio.from_thread import start_blocking_portal
+from tests.client.test_cli import Run, run
 
 from tallystick.errors import ConfigurationError
 from tallystick.texts.amounts import format_amount
 from tallystick_cluster import testing
 from tallystick_cluster.dev.directory import running
-from tallystick_cluster.layout import ClusterLayout
+from tallystick_cluster.layout import ClusterLayout, free_addresses
 from tallystick_cluster.manage import process_of
+from tallystick_gateway import demo_model
 
+__all__ = ["run"]  # a fixture
 pytestmark = pytest.mark.cluster
 
 _PROGRAM = "from tallystick.cli import main; main()"
 
 
-def ask(ledger: testing.DevLedger, model: str = "") -> tuple[str, dict[str, object]]:
+def ask(ledger: testing.DevLedger, model: str = "", **fields: str) -> tuple[str, dict[str, object]]:
     """Returns a streamed response, and the payment details at its end."""
     body = {
         "model": model or ledger.model,
         "stream": True,
         "messages": [{"role": "user", "content": "two words"}],
+        **fields,
     }
     request = urllib.request.Request(
         f"{ledger.base_url}/chat/completions",
@@ -39,6 +45,14 @@ def ask(ledger: testing.DevLedger, model: str = "") -> tuple[str, dict[str, obje
     parts = [json.loads(line) for line in lines[:-1]]
     text = "".join(part["choices"][0]["delta"]["content"] for part in parts)
     return text, parts[-1]["tallystick"]
+
+
+def providers(ledger: testing.DevLedger) -> dict[str, list[str]]:
+    """Returns the providers of each model, cheapest first."""
+    headers = {"Authorization": f"Bearer {ledger.api_key}"}
+    request = urllib.request.Request(f"{ledger.base_url}/models", headers=headers)
+    with urllib.request.urlopen(request, timeout=60) as response:
+        return {x["id"]: [y["name"] for y in x["providers"]] for x in json.load(response)["data"]}
 
 
 def cost(text: str, price_in: int, price_out: int) -> int:
@@ -96,6 +110,74 @@ def test_a_ledger_is_kept_and_grows_and_sells_by_a_price_list(place: Path, tmp_p
         text, paid = ask(ledger, "ours")
         assert paid["cost"] == format_amount(cost(text, 1_500_000, 6_000_000), "USD", 9)
         assert int(str(paid["receipt"])) > int(str(before["receipt"]))
+
+
+@pytest.mark.thorough
+@pytest.mark.timeout(600)
+def test_providers_are_paid_directly_and_follow_the_options_of_each_start(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    place, (live, dead) = tmp_path / "ledger", free_addresses(2)
+    monkeypatch.setenv("TALLYSTICK_GATEWAY_DATABASE", "invalid")
+    monkeypatch.setenv("TALLYSTICK_GATEWAY_SECRET", "too short")
+    monkeypatch.setenv("TALLYSTICK_GATEWAY_OLD_SECRET", "too short")
+
+    def hub(model: str, **servers: str) -> list[str]:
+        return [f"--model={model}", *(f"--provider={x}=http://{y}/v1" for x, y in servers.items())]
+
+    def earned(ledger: testing.DevLedger, provider: str) -> int:
+        with ledger.client(provider) as client:
+            return client.accounts.balance(f"{provider}.hub")
+
+    with (
+        start_blocking_portal() as portal,
+        portal.wrap_async_context_manager(demo_model.running(live)),
+    ):
+        with testing.running(place, *hub("m", one=dead, two=live)) as ledger:
+            text, paid = ask(ledger)
+            price = cost(text, 150_000, 600_000)
+            assert paid["provider"] == "two"
+            assert (earned(ledger, "one"), earned(ledger, "two")) == (0, price)
+
+        with testing.running(place) as ledger, ThreadPoolExecutor(8) as pool:
+            assert providers(ledger) == {"demo": ["shop", "other-shop"]}
+            assert {x["provider"] for _, x in pool.map(ask, [ledger] * 8)} == {"shop"}
+            assert ask(ledger, provider="other-shop")[1]["provider"] == "other-shop"
+            assert earned(ledger, "other-shop") == 2 * price
+            assert tallystick(place, "key", "add", "reader", "--scope", "audit").returncode == 0
+
+        with testing.running(place, *hub("n", two=live)) as ledger:
+            assert providers(ledger) == {"n": ["two"]}
+            ask(ledger)
+            assert earned(ledger, "two") == 2 * price
+
+        with testing.running(place, "--model=m", f"--upstream=http://{live}/v1") as ledger:
+            assert providers(ledger) == {"m": ["shop"]}
+
+    taken = tallystick(place, "dev", "--dir", str(place), *hub("m", reader=live))
+    assert "reader.key already exists" in taken.stderr.replace("\n", "")
+
+
+@pytest.mark.parametrize(
+    ("options", "message"),
+    [
+        ("--provider a=http://127.0.0.1:1/v1", "--provider requires a model"),
+        ("--model m --provider http://127.0.0.1:1/v1", "Expected NAME=URL"),
+        ("--model m --provider ../a=http://127.0.0.1:1/v1", "Invalid --provider: '../a'"),
+        ("--model m --provider a=127.0.0.1:1", "Invalid URL for --provider a"),
+        ("--model m --upstream 127.0.0.1:1", "Invalid URL for --upstream"),
+        ("--model m --provider acme=http://127.0.0.1:1", "acme is reserved"),
+        ("--model m --provider a=http://127.0.0.1:1 --provider a=x", "a is given twice"),
+        ("--model m --provider a=x --upstream y", "cannot be combined with --upstream"),
+    ],
+)
+def test_invalid_servers_are_refused_before_anything_is_created(
+    run: Run, tmp_path: Path, options: str, message: str
+) -> None:
+    ran = run("dev", "--dir", "ledger", *options.split())
+    assert ran.exit_code != 0
+    assert message in ran.err
+    assert not (tmp_path / "ledger").exists()
 
 
 def test_a_ledger_of_somebody_else_is_left_alone(tmp_path: Path) -> None:

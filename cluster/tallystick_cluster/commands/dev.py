@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import re
 from contextlib import suppress
 from pathlib import Path
 from typing import Annotated, Final
@@ -9,7 +10,8 @@ from typing import Annotated, Final
 import typer
 
 from tallystick.cli.support.output import CommandFailed
-from tallystick.errors import InvalidArgument
+from tallystick.errors import ConfigurationError, InvalidArgument
+from tallystick.texts.settings_files import checked
 from tallystick_cluster import manage
 from tallystick_cluster.commands.error_conversion import reason_of
 from tallystick_cluster.dev import demo_gateway
@@ -18,13 +20,14 @@ from tallystick_cluster.errors import ClusterError
 from tallystick_cluster.interrupts import ended_by_signals
 from tallystick_cluster.layout import HOST, free_addresses
 from tallystick_cluster.port_reassignment import is_taken
+from tallystick_gateway import Route
 from tallystick_gateway.price_lists import read_prices
 
 app = typer.Typer(help="Start a local development ledger with a paid model.")
 
 _WORDS: Final = """\
 {model} answers at {base_url}, and {customer} pays for it: {prices} for a million tokens.
-
+{providers}
 curl {base_url}/chat/completions -N -H "Authorization: Bearer {api_key}" \\
   -H "Content-Type: application/json" \\
   -d '{{"model": "{model}", "stream": true, "messages": [{{"role": "user", "content": "Hello!"}}]}}'
@@ -49,6 +52,14 @@ for part in answer:
     print(part.choices[0].delta.content or "", end="", flush=True)
 print("\\n", part.tallystick)
 """
+_Providers = Annotated[
+    list[str] | None,
+    typer.Option(
+        metavar="NAME=URL",
+        help="A provider and the base URL of its model server. Repeat it to run a hub in which "
+        "each provider is paid directly.",
+    ),
+]
 
 
 @app.command()
@@ -66,7 +77,8 @@ def dev(
             "built-in demo model."
         ),
     ] = "",
-    model: Annotated[str, typer.Option(help="Name of the model on the --upstream server.")] = "",
+    provider: _Providers = None,
+    model: Annotated[str, typer.Option(help="Name of the model on your servers.")] = "",
     secret: Annotated[
         str,
         typer.Option(
@@ -97,12 +109,10 @@ def dev(
 ) -> None:
     """Run a local development ledger and a gateway that charges for model calls, until Ctrl-C.
 
-    Creates one node, a seller, a customer with 100 USD, and an OpenAI-compatible gateway.
+    Creates one node, sellers, a customer with 100 USD, and an OpenAI-compatible gateway.
     """
-    if upstream and not (model or prices):
-        raise InvalidArgument(
-            "--upstream requires a model to sell.", advice="Pass either --model or --prices."
-        )
+    servers = _servers(upstream, secret, provider or [], has_model=bool(model or prices))
+    has_second = not (upstream or provider or prices)
     default = {model or demo_gateway.MODEL: demo_gateway.PRICES}
     sold = read_prices(prices, place.UNIT) if prices else default
     # the first model with an output price
@@ -110,6 +120,7 @@ def dev(
     if first not in sold:
         raise InvalidArgument(f"{prices} has no price for {first}.")
     where = manage.cluster_directory(directory)
+    demo_gateway.ignore_database_variables()
 
     def ready(url: str) -> None:
         facts = {
@@ -118,7 +129,8 @@ def dev(
             "model": first,
             "dir": str(where.resolve()),
         }
-        typer.echo(json.dumps(facts) if as_json else _words(facts, sold[first], directory))
+        words = _words(facts, sold[first], directory, [*servers.providers], has_second=has_second)
+        typer.echo(json.dumps(facts) if as_json else words)
 
     if not as_json:
         typer.echo(f"Starting a ledger in {where} …", err=True)
@@ -126,20 +138,78 @@ def dev(
         with suppress(KeyboardInterrupt), ended_by_signals(), place.running(where) as there:
             listen = f"{HOST}:{port}"
             listen = listen if port and not is_taken(listen) else free_addresses(1)[0]
-            server = demo_gateway.Upstream(upstream, secret)
-            settings, demo = demo_gateway.settings_of(there, server, sold, listen)
+            settings, demo = demo_gateway.settings_of(
+                there, servers, sold, listen, has_second=has_second
+            )
             asyncio.run(demo_gateway.serve(settings, demo, ready))
     except (ClusterError, OSError) as error:
         advice = "" if isinstance(error, OSError) else f"See node.log in {where / 'node-1'}."
         raise CommandFailed(f"{reason_of(error)}.", advice=advice) from error
 
 
-def _words(facts: dict[str, str], prices: dict[str, str], directory: Path | None) -> str:
-    """Formats the startup message with the gateway's URL, API key and prices."""
+def _servers(
+    upstream: str, secret: str, providers: list[str], *, has_model: bool
+) -> demo_gateway.Servers:
+    """Validates the options that name model servers."""
+    if providers and (upstream or secret):
+        raise InvalidArgument(
+            f"--provider cannot be combined with {'--upstream' if upstream else '--upstream-key'}.",
+            advice="Pass each server as --provider NAME=URL, or a single one as --upstream.",
+        )
+    if (upstream or providers) and not has_model:
+        raise InvalidArgument(
+            f"{'--upstream' if upstream else '--provider'} requires a model to sell.",
+            advice="Pass either --model or --prices.",
+        )
+    urls: dict[str, str] = {}
+    for name, _, url in (each.partition("=") for each in providers):
+        if not (url and re.fullmatch("[a-z][a-z0-9-]{0,30}", name)):
+            raise InvalidArgument(
+                f"Invalid --provider: {name!r}. Expected NAME=URL, such as "
+                "lab-a=http://127.0.0.1:8000/v1.",
+                advice="A name starts with a letter, and has at most 31 lowercase letters, digits "
+                "and dashes.",
+            )
+        if name in urls or name in place.RESERVED_NAMES:
+            problem = "is given twice" if name in urls else "is reserved"
+            raise InvalidArgument(
+                f"Invalid --provider: the name {name} {problem}.", advice="Choose another name."
+            )
+        urls[name] = _checked_url(url, f"--provider {name}")
+    return demo_gateway.Servers(upstream and _checked_url(upstream, "--upstream"), secret, urls)
+
+
+def _checked_url(url: str, option: str) -> str:
+    try:
+        return checked(Route, {"upstream": url, "max_output": 0}, option).upstream
+    except ConfigurationError:
+        raise InvalidArgument(  # without the value, which can contain a password
+            f"Invalid URL for {option}. Expected an address such as http://127.0.0.1:8000/v1, "
+            "without a query or credentials."
+        ) from None
+
+
+def _words(
+    facts: dict[str, str],
+    prices: dict[str, str],
+    directory: Path | None,
+    providers: list[str],
+    *,
+    has_second: bool,
+) -> str:
+    """Formats the startup message with the gateway's URL, API key, providers and prices."""
+    choice = ""
+    if names := [demo_gateway.SECOND_PROVIDER] if has_second else providers:
+        listed = f"{place.SHOP}, and {names[0]} at twice the price"
+        choice = (
+            f"Providers: {listed if has_second else ', '.join(names)}. "
+            f'To choose one, add "provider": "{names[-1]}" to a request.\n'
+        )
     return _WORDS.format(
         **facts,
         customer=place.CUSTOMER,
-        seller=place.SHOP,
+        providers=choice,
+        seller=providers[0] if providers else place.SHOP,
         unit=place.UNIT,
         prices=", ".join(f"{meter} {price} {place.UNIT}" for meter, price in prices.items()),
         program=PROGRAM.format(**facts),

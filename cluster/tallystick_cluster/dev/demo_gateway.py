@@ -1,64 +1,82 @@
-"""The gateway and demo model of `tallystick dev`.
+"""The gateway, providers and demo model of `tallystick dev`.
 
-Prices are set on the gateway's routes, so the gateway signs a quote for the customer. A rate card
-would take a minute to take effect.
+All prices are set on routes, so the gateway signs a quote for the customer. A rate card would take
+a minute to take effect.
 """
 
 import asyncio
+import os
 import signal
 from collections.abc import Callable, Mapping
-from contextlib import AsyncExitStack
-from dataclasses import dataclass
+from contextlib import AsyncExitStack, closing
+from dataclasses import dataclass, field
 from typing import Final
 
-from tallystick.texts.address_book import load_book
+from tallystick import Client
+from tallystick.texts.address_book import AccountEntry, load_book
+from tallystick.texts.settings_files import checked
 from tallystick_cluster.dev.directory import CUSTOMER, SHOP, UNIT, DevMarket
 from tallystick_cluster.interrupts import ENDING
 from tallystick_cluster.layout import free_addresses
 from tallystick_gateway import ApiKeys, Gateway, Route, Settings, demo_model
+from tallystick_gateway.joining import join_hub, register_prices
+from tallystick_gateway.providers import Members
 from tallystick_gateway.settings import FILE_NAME
 from tallystick_gateway.setup import issue_api_key, note_account, open_gateway, register_names
+from tallystick_gateway.store.database import URL_VARIABLE, Database
+from tallystick_gateway.store.encryption import OLD_SECRET_VARIABLE, SECRET_VARIABLE
 
 MODEL: Final = "demo"
 PRICES: Final = {"input": "0.15", "output": "0.60"}
+SECOND_PROVIDER: Final = "other-shop"
+# Higher for each meter, so that `shop` serves every call that does not ask for a provider.
+_SECOND_PRICES: Final = {"input": "0.30", "output": "1.20"}
 _MAX_OUTPUT: Final = 4_096
+
+Prices = Mapping[str, Mapping[str, str]]  # by model and meter
 
 
 @dataclass(frozen=True, slots=True)
-class Upstream:
-    """The model server for `tallystick dev`. Its base URL ends in `/v1`, or is "" for the built-in
-    demo model.
+class Servers:
+    """The model servers that were passed as options. Without any, the demo model is used.
 
-    `secret_variable` is the environment variable with its API key, or "".
+    Attributes:
+        upstream: The base URL of the server of `shop`, or "".
+        secret_variable: The environment variable with that server's API key, or "".
+        providers: The base URLs of other providers' servers, by provider.
     """
 
-    url: str = ""
+    upstream: str = ""
     secret_variable: str = ""
+    providers: Mapping[str, str] = field(default_factory=dict)
+
+
+def ignore_database_variables() -> None:
+    """Keeps this process away from a production gateway's database and secret."""
+    for variable in (URL_VARIABLE, SECRET_VARIABLE, OLD_SECRET_VARIABLE):
+        os.environ.pop(variable, None)
 
 
 def settings_of(
-    place: DevMarket, upstream: Upstream, prices: Mapping[str, Mapping[str, str]], listen: str
+    place: DevMarket, servers: Servers, prices: Prices, listen: str, *, has_second: bool = False
 ) -> tuple[Settings, str]:
-    """Sets up the gateway and returns its settings and the demo model's address.
+    """Sets up the gateway and its providers. Returns its settings, and the demo model's address if
+    that is needed.
 
-    `prices` are by model and meter. `listen` is HOST:PORT.
+    `listen` is HOST:PORT. `has_second` adds a more expensive provider of the demo model.
     """
-    demo = "" if upstream.url else free_addresses(1)[0]
-    routes = {
-        model: Route(
-            upstream=upstream.url or f"http://{demo}/v1",
-            # no output price means an embedding model
-            max_output=_MAX_OUTPUT if "output" in priced else 0,
-            prices=dict(priced),
-            secret_variable=upstream.secret_variable,
-            running_usage=bool(demo),
-        )
-        for model, priced in prices.items()
-    }
+    demo = "" if servers.upstream or servers.providers else free_addresses(1)[0]
+    url = f"http://{demo}/v1" if demo else servers.upstream
+    routes = _routes(url, prices, secret_variable=servers.secret_variable, running_usage=bool(demo))
+    joining = {name: _routes(each, prices) for name, each in servers.providers.items()}
+    if has_second:
+        higher = dict.fromkeys(prices, _SECOND_PRICES)
+        joining[SECOND_PROVIDER] = _routes(url, higher, running_usage=True)
+    place.register_providers(tuple(joining))
     shop = place.owner(SHOP)
     with place.client() as client:
         if (place.gateway / FILE_NAME).exists():
-            changed = {"routes": routes, "listen": listen}
+            changed = {"routes": routes, "listen": listen, "name": SHOP}
             settings = Settings.load(place.gateway).model_copy(update=changed)
             register_names(client, settings, shop)
         else:
@@ -70,14 +88,62 @@ def settings_of(
                 routes=routes,
                 profile=place.directory,
                 listen=listen,
+                name=SHOP,
             )
         note_account(load_book(place.directory), settings)
         if not place.api_key:
             account, owner = f"{CUSTOMER}.{UNIT}", place.owner(CUSTOMER)
             before = len(ApiKeys(place.gateway).all())  # keys left by an interrupted start
             name = f"{CUSTOMER}-{before + 1}" if before else CUSTOMER
-            place.note(issue_api_key(client, place.gateway, name, account, owner=owner))
+            place.note(api_key=issue_api_key(client, place.gateway, name, account, owner=owner))
+        with closing(Database(place.gateway)) as database:
+            _set_providers(place, client, Members(database), joining)
     return settings.model_copy(update={"x402": True}), demo
+
+
+def _routes(url: str, prices: Prices, **settings: object) -> dict[str, Route]:
+    """Returns a route for each model. Without a URL, only other providers serve it."""
+    settings |= {"upstream": url, "order": "price"}
+    routes = {}
+    for model, priced in prices.items():
+        max_output = _MAX_OUTPUT if "output" in priced else 0  # else an embedding model
+        terms = {"max_output": max_output, "prices": dict(priced)}
+        routes[model] = checked(Route, settings | terms, "The options")
+    return routes
+
+
+def _set_providers(
+    place: DevMarket, client: Client, members: Members, wanted: Mapping[str, dict[str, Route]]
+) -> None:
+    """Replaces the providers of the previous start. Each keeps its account and keys, and those that
+    were added with `gateway add-provider` stay.
+    """
+    ours = [each for each in members.all() if each.file.account in place.provider_accounts]
+    for member in ours:
+        if not member.is_removed and member.file.name not in wanted:
+            members.remove(member.file.name)
+    files, hub = {each.file.name: each.file for each in ours}, place.owner(SHOP).principal
+    for name, routes in wanted.items():
+        owner = place.owner(name)
+        if name in files:
+            register_prices(client, routes, UNIT, owner)
+            file = files[name].model_copy(update={"routes": routes})
+        else:
+            file = join_hub(
+                client,
+                name,
+                hub,
+                routes,
+                unit=UNIT,
+                commission="0",
+                owner=owner,
+                shares_price_key=True,
+            )
+            place.note(provider_accounts=[*place.provider_accounts, file.account])
+            book = load_book(place.directory)
+            book.accounts[f"{name}.hub"] = AccountEntry(file.account_id, UNIT)
+            book.save()
+        members.add(file)
 
 
 async def serve(settings: Settings, demo: str, ready: Callable[[str], None]) -> None:

@@ -3,7 +3,8 @@
 The directory is an ordinary cluster, so it can be restarted and managed with `tallystick cluster`.
 `dev.json` marks it as created by `tallystick dev`; other clusters are never modified.
 
-    DIR/dev.json        the API key, which the gateway stores only as a hash; mode 0600
+    DIR/dev.json        the API key, which the gateway stores only as a hash, and the accounts of
+                        the providers that this command added; mode 0600
     DIR/gateway/        the gateway's directory
 """
 
@@ -14,13 +15,13 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 from tallystick import Client, Signer, read_key_file
 from tallystick.cli.commands.marketplace import carry_out
 from tallystick.cli.support.options import session
-from tallystick.errors import ConfigurationError
-from tallystick.marketplace import PLAN_FILE, Plan
+from tallystick.errors import ConfigurationError, InvalidArgument
+from tallystick.marketplace import JOURNAL_SUFFIX, MARKET, PLAN_FILE, TREASURY, Journal, Plan
 from tallystick.profile import FILE_NAME, KEYS_DIRECTORY, write_profile
 from tallystick.texts.text_files import read_json, write_text
 from tallystick_cluster import manage
@@ -30,6 +31,7 @@ from tallystick_cluster.port_reassignment import reassign_taken_ports
 SHOP: Final = "shop"
 CUSTOMER: Final = "acme"
 UNIT: Final = "USD"
+RESERVED_NAMES: Final = (SHOP, CUSTOMER, MARKET, TREASURY, "operator")
 _NOTES: Final = "dev.json"
 _DECIMALS: Final = 9
 _FUNDS: Final = 100 * 10**_DECIMALS
@@ -38,7 +40,7 @@ _PLAN: Final = Plan({}, {UNIT: _DECIMALS}, (SHOP,), (CUSTOMER,), {UNIT: _FUNDS})
 
 @dataclass(frozen=True, slots=True)
 class DevMarket:
-    """The files of a `tallystick dev` directory, which has one seller and one customer."""
+    """The files of a `tallystick dev` directory, which has sellers and one customer."""
 
     directory: Path
 
@@ -56,12 +58,40 @@ class DevMarket:
     @property
     def api_key(self) -> str:
         """The customer's API key for the gateway, or "" if none has been issued yet."""
-        return str(read_json(self.directory / _NOTES)["api_key"])
+        return str(self._notes()["api_key"])
 
-    def note(self, api_key: str) -> None:
-        """Saves the customer's API key, so that it stays valid across restarts."""
-        text = json.dumps({"api_key": api_key}) + "\n"
+    @property
+    def provider_accounts(self) -> list[str]:
+        """The accounts of the providers that `tallystick dev` has added to the gateway."""
+        return list(self._notes().get("provider_accounts", ()))
+
+    def note(self, **values: object) -> None:
+        """Saves values in `dev.json` for later starts."""
+        text = json.dumps(self._notes() | values) + "\n"
         write_text(self.directory / _NOTES, text, mode=0o600)
+
+    def register_providers(self, names: tuple[str, ...]) -> None:
+        """Registers a principal for each name, unless an earlier start has.
+
+        Raises:
+            InvalidArgument: A name belongs to another principal or key.
+        """
+        plan = self.directory / PLAN_FILE
+        steps = Journal.load(plan.with_name(f"{plan.stem}{JOURNAL_SUFFIX}")).steps
+        for name in (each for each in names if f"principal {each}" not in steps):
+            path = self.directory / KEYS_DIRECTORY / f"{name}.key"
+            if path.exists() and read_key_file(path).principal is not None:
+                raise InvalidArgument(
+                    f"Cannot add the provider {name}: {path} already exists.",
+                    advice="Choose another name with --provider, or another --dir.",
+                )
+        if names:
+            with session(self.directory, sends=True) as opened:
+                carry_out(opened, Plan({}, {}, names, (), {}), plan)
+
+    def _notes(self) -> dict[str, Any]:
+        path = self.directory / _NOTES
+        return dict(read_json(path)) if path.exists() else {}
 
 
 @contextmanager
@@ -101,7 +131,7 @@ def _layout(place: DevMarket) -> ClusterLayout:
             f"The ledger in {directory} is incomplete: its setup was interrupted.",
             advice="Delete the directory and try again.",
         )
-    place.note("")
+    place.note(api_key="")
     layout = create_cluster(directory, node_count=1, now_ns=time.time_ns())
     write_profile(directory / FILE_NAME, endpoints=tuple(layout.endpoints), key="keys/operator.key")
     return layout
