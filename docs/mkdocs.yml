@@ -59,6 +59,7 @@ nav:
       - guides/local-development.md
       - guides/gateway.md
       - guides/routing.md
+      - guides/hub.md
       - guides/metering.md
       - guides/sdk.md
       - guides/payments.md
