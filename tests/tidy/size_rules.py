@@ -26,7 +26,6 @@ RATCHET: Final[dict[tuple[str, str], tuple[int, str]]] = {
     ("client/tallystick/cli/commands/hold.py", "reserve"): (81, _OPTIONS),
     ("client/tallystick/cli/commands/payments.py", "transfer"): (71, _OPTIONS),
     ("cluster/tallystick_admin/commands/restore.py", "restore"): (78, _OPTIONS),
-    ("cluster/tallystick_cluster/commands/dev.py", "dev"): (76, _OPTIONS),
 }
 
 

@@ -60,6 +60,21 @@ _Providers = Annotated[
         "each provider is paid directly.",
     ),
 ]
+_UpstreamKey = Annotated[
+    str,
+    typer.Option(
+        "--upstream-key",
+        help="Name of the environment variable that holds the --upstream server's API key.",
+    ),
+]
+_Port = Annotated[
+    int,
+    typer.Option(
+        min=0,
+        max=65_535,
+        help="Port for the gateway to listen on. If it is in use, a free port is chosen.",
+    ),
+]
 
 
 @app.command()
@@ -79,27 +94,14 @@ def dev(
     ] = "",
     provider: _Providers = None,
     model: Annotated[str, typer.Option(help="Name of the model on your servers.")] = "",
-    secret: Annotated[
-        str,
-        typer.Option(
-            "--upstream-key",
-            help="Name of the environment variable that holds the --upstream server's API key.",
-        ),
-    ] = "",
+    secret: _UpstreamKey = "",
     prices: Annotated[
         Path | None,
         typer.Option(
             help="Price list file, such as prices.csv. The gateway sells every model in it."
         ),
     ] = None,
-    port: Annotated[
-        int,
-        typer.Option(
-            min=0,
-            max=65_535,
-            help="Port for the gateway to listen on. If it is in use, a free port is chosen.",
-        ),
-    ] = 8080,
+    port: _Port = 8080,
     as_json: Annotated[
         bool,
         typer.Option(
