@@ -15,6 +15,12 @@ x-tallystick: &tallystick
 # Docker would create a missing directory for root, and the services could not write to it.
 x-data: &data {type: bind, target: /data, bind: {create_host_path: false}}
 
+# The `gateway` commands need the same database and secrets as the gateway. Empty means unset.
+x-database: &database
+  TALLYSTICK_GATEWAY_DATABASE: ${TALLYSTICK_GATEWAY_DATABASE:-}
+  TALLYSTICK_GATEWAY_SECRET: ${TALLYSTICK_GATEWAY_SECRET:-}
+  TALLYSTICK_GATEWAY_OLD_SECRET: ${TALLYSTICK_GATEWAY_OLD_SECRET:-}
+
 x-node: &node
   <<: *tallystick
   command: [python, -m, tallystick_node, /data/node]
@@ -39,7 +45,8 @@ services:
     build: {context: .., dockerfile: deploy/Dockerfile}
     profiles: [admin]
     entrypoint: [tallystick]
-    environment: {TALLYSTICK_PROFILE: /data/ledger}
+    environment: {<<: *database, TALLYSTICK_PROFILE: /data/ledger}
+    extra_hosts: ["host.docker.internal:host-gateway"]
     volumes: [{<<: *data, source: ./data}]
 
   node-1:
@@ -59,7 +66,10 @@ services:
 
   gateway:
     <<: *tallystick
-    command: [tallystick, gateway, run, --dir, /data]
+    command: [tallystick, gateway, run, --dir, /data, --workers, "${GATEWAY_WORKERS:-1}"]
+    environment:
+      <<: *database
+      TALLYSTICK_GATEWAY_ADMIN_TOKEN: ${TALLYSTICK_GATEWAY_ADMIN_TOKEN:-}
     extra_hosts: ["host.docker.internal:host-gateway"]
     healthcheck:
       test:

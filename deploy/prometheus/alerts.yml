@@ -139,6 +139,43 @@ groups:
         annotations:
           summary: The ledger has refused to charge a call that a gateway served.
           runbook: docs/operations/monitoring.md#calls-not-charged
+      - alert: TallystickGatewayDatabaseUnreachable
+        expr: tallystick_gateway_database_away == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: A gateway cannot reach its database and rejects new calls.
+          runbook: docs/operations/monitoring.md#gateway-cannot-serve
+      - alert: TallystickGatewayProviderFailing
+        expr: |
+          sum by (job, provider) (rate(tallystick_gateway_attempts_total{outcome="failed"}[5m]))
+          / sum by (job, provider) (rate(tallystick_gateway_attempts_total[5m])) > 0.2
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: More than 20% of the calls to a provider fail.
+          runbook: docs/operations/monitoring.md#provider-failing
+      - alert: TallystickGatewayProviderUnhealthy
+        expr: max by (job, provider) (avg_over_time(tallystick_gateway_unhealthy[10m])) > 0.5
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: A provider's server is unhealthy most of the time.
+          runbook: docs/operations/monitoring.md#provider-failing
+      - alert: TallystickGatewayArrears
+        expr: max by (job, provider) (tallystick_gateway_arrears) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: A hub cannot collect a provider's commission.
+          runbook: docs/operations/monitoring.md#commission-in-arrears
+      - alert: TallystickGatewayProviderSuspended
+        expr: max by (job, provider) (tallystick_gateway_suspended) == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: A hub has stopped routing to a provider because of its arrears.
+          runbook: docs/operations/monitoring.md#commission-in-arrears
   - name: tallystick-bridges
     rules:
       - alert: TallystickBridgeDown

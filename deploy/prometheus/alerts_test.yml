@@ -313,6 +313,94 @@ tests:
             exp_annotations:
               summary: The ledger has refused to charge a call that a gateway served.
               runbook: docs/operations/monitoring.md#calls-not-charged
+  - name: TallystickGatewayDatabaseUnreachable
+    interval: 30s
+    input_series:
+      - series: 'tallystick_gateway_database_away{job="tallystick-gateway", instance="a"}'
+        values: 0 1x8
+      - series: 'tallystick_gateway_database_away{job="tallystick-gateway", instance="b"}'
+        values: 0x9
+    alert_rule_test:
+      - {alertname: TallystickGatewayDatabaseUnreachable, eval_time: 1m}
+      - alertname: TallystickGatewayDatabaseUnreachable
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: tallystick-gateway, instance: a}
+            exp_annotations:
+              summary: A gateway cannot reach its database and rejects new calls.
+              runbook: docs/operations/monitoring.md#gateway-cannot-serve
+  - name: TallystickGatewayProviderFailing
+    interval: 30s
+    input_series:
+      - series: 'tallystick_gateway_attempts_total{job="tallystick-gateway", instance="a", provider="x", outcome="served"}'
+        values: 0+7x30
+      - series: 'tallystick_gateway_attempts_total{job="tallystick-gateway", instance="b", provider="x", outcome="failed"}'
+        values: 0+3x30
+      - series: 'tallystick_gateway_attempts_total{job="tallystick-gateway", instance="a", provider="y", outcome="refused"}'
+        values: 0+9x30
+      - series: 'tallystick_gateway_attempts_total{job="tallystick-gateway", instance="a", provider="y", outcome="failed"}'
+        values: 0+1x30
+    alert_rule_test:
+      - {alertname: TallystickGatewayProviderFailing, eval_time: 9m}
+      - alertname: TallystickGatewayProviderFailing
+        eval_time: 13m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: tallystick-gateway, provider: x}
+            exp_annotations:
+              summary: More than 20% of the calls to a provider fail.
+              runbook: docs/operations/monitoring.md#provider-failing
+  - name: TallystickGatewayProviderUnhealthy
+    interval: 30s
+    input_series:
+      - series: 'tallystick_gateway_unhealthy{job="tallystick-gateway", instance="a", provider="x"}'
+        values: 1 1 1 0 1 1 1 0 1 1 1 0 1 1 1 0 1 1 1 0
+      - series: 'tallystick_gateway_unhealthy{job="tallystick-gateway", instance="a", provider="y"}'
+        values: 0x4 1 1 0x12
+    alert_rule_test:
+      - {alertname: TallystickGatewayProviderUnhealthy, eval_time: 4m}
+      - alertname: TallystickGatewayProviderUnhealthy
+        eval_time: 8m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: tallystick-gateway, provider: x}
+            exp_annotations:
+              summary: A provider's server is unhealthy most of the time.
+              runbook: docs/operations/monitoring.md#provider-failing
+  - name: TallystickGatewayArrears
+    interval: 30s
+    input_series:
+      - series: 'tallystick_gateway_arrears{job="tallystick-gateway", instance="a", provider="x"}'
+        values: 0 500x30
+      - series: 'tallystick_gateway_arrears{job="tallystick-gateway", instance="b", provider="x"}'
+        values: 0x31
+      - series: 'tallystick_gateway_arrears{job="tallystick-gateway", instance="a", provider="y"}'
+        values: 0 500x4 0x25
+    alert_rule_test:
+      - {alertname: TallystickGatewayArrears, eval_time: 9m}
+      - alertname: TallystickGatewayArrears
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: tallystick-gateway, provider: x}
+            exp_annotations:
+              summary: A hub cannot collect a provider's commission.
+              runbook: docs/operations/monitoring.md#commission-in-arrears
+  - name: TallystickGatewayProviderSuspended
+    interval: 30s
+    input_series:
+      - series: 'tallystick_gateway_suspended{job="tallystick-gateway", instance="a", provider="x"}'
+        values: 0 1x8
+      - series: 'tallystick_gateway_suspended{job="tallystick-gateway", instance="b", provider="x"}'
+        values: 0 1x8
+      - series: 'tallystick_gateway_suspended{job="tallystick-gateway", instance="a", provider="y"}'
+        values: 0x9
+    alert_rule_test:
+      - {alertname: TallystickGatewayProviderSuspended, eval_time: 1m}
+      - alertname: TallystickGatewayProviderSuspended
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: tallystick-gateway, provider: x}
+            exp_annotations:
+              summary: A hub has stopped routing to a provider because of its arrears.
+              runbook: docs/operations/monitoring.md#commission-in-arrears
   - name: TallystickBridgeDown
     interval: 30s
     input_series:

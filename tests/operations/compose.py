@@ -19,12 +19,15 @@ _SYSTEM = ("/bin", "/lib", "/lib64", "/sbin", "/usr", "/etc/ld.so.cache", "/etc/
 
 
 class Compose:
-    """A copy of `deploy/`, whose host is the network's router."""
+    """A copy of `deploy/`, whose host is the network's router. `variables` go into `.env`."""
 
-    def __init__(self, network: Network, repository: Path, directory: Path) -> None:
+    def __init__(
+        self, network: Network, repository: Path, directory: Path, **variables: str
+    ) -> None:
         self.network, self.directory, self._repository = network, directory, repository
         shutil.copytree(repository / "deploy", directory, ignore=shutil.ignore_patterns("data"))
-        (directory / ".env").write_text(f"RUN_AS={USER}:{USER}\n")
+        variables = {"RUN_AS": f"{USER}:{USER}", **variables}
+        (directory / ".env").write_text("".join(f"{x}={y}\n" for x, y in variables.items()))
         (directory / "data").mkdir(mode=0o700)
         os.chown(directory / "data", USER, USER)
         options = ("--profile", "admin", "config", "--format", "json")

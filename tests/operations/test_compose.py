@@ -19,6 +19,13 @@ from tests.operations.network import ROUTER, ROUTER_ADDRESS, Network, run
 
 pytestmark = pytest.mark.operations
 
+ADMIN_TOKEN = "t" * 32
+VARIABLES = {
+    "GATEWAY_WORKERS": "2",
+    "TALLYSTICK_GATEWAY_SECRET": "s" * 32,
+    "TALLYSTICK_GATEWAY_ADMIN_TOKEN": ADMIN_TOKEN,
+}
+
 
 def follow_manual(compose: Compose, page: str) -> str:
     """Runs the commands that the page shows after a prompt, and returns their output."""
@@ -79,7 +86,7 @@ async def test_a_paid_streamed_call_through_the_proxy(
     page = (repository_root / "docs/operations/containers.md").read_text()
     async with AsyncExitStack() as stack:
         network = stack.enter_context(Network(tmp_path))
-        compose = Compose(network, repository_root, tmp_path / "deploy")
+        compose = Compose(network, repository_root, tmp_path / "deploy", **VARIABLES)
         stack.enter_context(network.inside(ROUTER))
         model = await stack.enter_async_context(model_server())
         output = await asyncio.to_thread(follow_manual, compose, page)
@@ -88,6 +95,12 @@ async def test_a_paid_streamed_call_through_the_proxy(
         await until_async(lambda: network.get("https://localhost/health"), "the proxy")
         events = await streamed_call(model, api_key, compose.directory / "certificates" / in_volume)
         assert events[-1]["tallystick"]["cost"] == "0.00000405 USD"  # 7 input, 5 output tokens
+
+        assert not (compose.directory / "data/gateway/secret").exists()
+        url = f"http://{network.addresses['gateway']}:8080/admin/v1/keys/acme"
+        async with httpx.AsyncClient(trust_env=False, timeout=60) as http:
+            response = await http.get(url, headers={"Authorization": f"Bearer {ADMIN_TOKEN}"})
+        assert response.json()["name"] == "acme"
 
         # The customer checks the charge from outside, through the mapped ports.
         ledger = compose.directory / "data/ledger"

@@ -5,6 +5,7 @@ import shlex
 import subprocess
 import sys
 from pathlib import Path
+from string import Template
 
 import pytest
 from tests.operations.network import program, run
@@ -25,6 +26,7 @@ def test_a_unit_is_valid_and_its_command_looks_for_the_settings(
     assert done.returncode == 0, done.stderr
     assert name not in done.stderr  # an unknown setting is only a warning
     (command,) = re.findall(r"ExecStart=(.+)", text.replace("/var/lib", str(tmp_path)))
+    command = Template(command).substitute(dict(re.findall(r"Environment=(\w+)=(.+)", text)))
     done = subprocess.run(shlex.split(command), capture_output=True, text=True, check=False)
     assert f"{tmp_path}/tallystick-{service}/{service}.toml" in done.stderr
 
