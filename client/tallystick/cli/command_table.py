@@ -91,6 +91,7 @@ OWN: Final[Panels] = {
             "corrections:reprice_app", "Recalculate a charge and refund the difference."
         ),
         "bill": _own("bill:app", "Show customers' charges for a month."),
+        "reconcile": _own("reconcile:app", "Compare a provider's request log with its earnings."),
         "follow": _own("statement:follow_app", "Keep the local history cache current."),
         "marketplace": _own("marketplace:app", "Set up an internal marketplace from a plan file."),
     },
@@ -116,7 +117,6 @@ OWN: Final[Panels] = {
         "repeated": _own("repeated:app", "List payment references used more than once."),
         "show": _own("show:app", "Show the outcome of a submitted envelope."),
         "statement": _own("statement:app", "Summarise account activity for a period."),
-        "reconcile": _own("reconcile:app", "Compare a provider's request log with its earnings."),
         "export": _own("export:app", "Export postings and charges to files."),
         "receipt": _own("receipt:app", "Save a signed receipt that anyone can verify."),
         "verify": _own("receipt:verify_app", "Verify a signed receipt offline."),
