@@ -18,6 +18,9 @@ from tallystick import (
     KeyFile,
     KeyRow,
     LimitOf,
+    MandateId,
+    MandateRow,
+    PrincipalId,
     Scope,
     Signer,
     SigningKey,
@@ -116,6 +119,21 @@ class Administration:
         await asyncio.gather(*map(add_balance, rows))
         return rows
 
+    async def add_mandated_key(
+        self, name: str, mandates: set[MandateId], customer: PrincipalId, restrictions: Restrictions
+    ) -> str:
+        """Like `setup.issue_mandated_key`."""
+        joined, rows = await asyncio.to_thread(joined_signers, self._keys), []
+        for signer in (self._client.signer, *joined):
+            with suppress(AccessDenied):  # that provider has left
+                given = await self._client.mandates(signer=signer)
+                rows += [row for row in given if row.payee == signer.principal]
+        try:
+            payer = mandated_payer(rows, mandates, customer, joined)
+        except LookupError as error:
+            raise InvalidArgument(f"Invalid mandates: {error}.") from error
+        return await asyncio.to_thread(self._keys.make, name, payer, restrictions)
+
     async def revoke(self, name: str) -> ApiKey:
         """Revokes an API key, and its SPEND key unless another API key has that too."""
         key, spender = await asyncio.to_thread(revoke_key, self._keys, name)
@@ -204,6 +222,34 @@ def copy_key(keys: ApiKeys, name: str, original: str, restrictions: Restrictions
     own = {each: getattr(key, each) for each in Restrictions.model_fields}
     own |= restrictions.model_dump(exclude_unset=True)
     return keys.make(name, keys.payer_of(original), Restrictions(**own), key.discount)
+
+
+def joined_signers(keys: ApiKeys) -> list[Signer]:
+    """Returns the METER keys of the providers that have joined."""
+    files = [each.file for each in Members(keys.database).all() if not each.is_removed]
+    return [file.signer(file.meter_key) for file in files]
+
+
+def mandated_payer(
+    received: list[MandateRow], wanted: set[MandateId], customer: PrincipalId, joined: list[Signer]
+) -> Payer:
+    """Returns a payer with the wanted mandates, out of those that the providers have received.
+
+    Raises:
+        LookupError: One is missing.
+        InvalidArgument: They are from different accounts, or two are to one provider.
+    """
+    found = {row.mandate: row for row in received if row.mandate in wanted}
+    for missing in wanted - found.keys():
+        raise LookupError(f"mandate {missing.hex()} not found, or not given to this provider")
+    by_payee = {row.payee: row.mandate for row in found.values()}
+    accounts = {row.payer_account for row in found.values()}
+    if len(by_payee) < len(found) or len(accounts) != 1:
+        raise InvalidArgument("The mandates must be from one account, and one per provider.")
+    others = {each.principal for each in joined}
+    own = next((mandate for payee, mandate in by_payee.items() if payee not in others), None)
+    mandates = tuple(each for each in by_payee.items() if each[0] in others)
+    return Payer(accounts.pop(), customer, mandate=own, mandates=mandates)
 
 
 def revoke_key(keys: ApiKeys, name: str) -> tuple[ApiKey, Signer | None]:

@@ -22,7 +22,7 @@ from tallystick_gateway.settings import Name, Route
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.schema import PROVIDERS
 
-_Id = Annotated[str, Field(pattern="^[0-9a-f]{32}$")]
+Id = Annotated[str, Field(pattern="^[0-9a-f]{32}$")]
 _Seed = Annotated[str, Field(pattern="^[0-9a-f]{64}$")]
 # Route settings that would read the hub's environment or disk, or change how the hub routes.
 _HUB_ONLY: Final = frozenset(
@@ -51,11 +51,11 @@ class ProviderFile(Section):
 
     version: Literal[1] = 1
     name: Name
-    principal: _Id
-    account: _Id
+    principal: Id
+    account: Id
     meter_key: _Seed = Field(repr=False)
     price_key: _Seed | None = Field(default=None, repr=False)
-    fee_card: _Id | None = None
+    fee_card: Id | None = None
     region: Name | None = None
     upstream_secret: str = Field(default="", pattern="^[!-~]*$", repr=False)
     routes: dict[Annotated[str, Field(pattern=r"^[^\x00-\x1f\x7f]{1,256}$")], Route] = Field(

@@ -16,10 +16,8 @@ from tallystick import (
     AccessDenied,
     AccountId,
     Client,
-    InvalidArgument,
     LimitOf,
     MandateId,
-    MandateRow,
     PrincipalId,
     Scope,
     Signer,
@@ -31,12 +29,12 @@ from tallystick.environment import MACHINE
 from tallystick.texts.address_book import AccountEntry
 from tallystick.texts.address_book import AddressBook as Book
 from tallystick.texts.text_files import write_text
+from tallystick_gateway.administration import joined_signers, mandated_payer
 from tallystick_gateway.api_keys import ApiKeys, Restrictions
 from tallystick_gateway.billing.payer import Payer
 from tallystick_gateway.directory import lock_directory
 from tallystick_gateway.errors import ConfigurationError
 from tallystick_gateway.joining import publish_fee_card
-from tallystick_gateway.providers import Members
 from tallystick_gateway.settings import FILE_NAME, Route, Settings, as_toml
 
 METER_KEY: Final = "meter.key"
@@ -207,21 +205,8 @@ def issue_mandated_key(
         ConfigurationError: The name is taken.
     """
     keys, wanted = ApiKeys(Path(directory)), {mandate, *more_mandates}
-    files = [each.file for each in Members(keys.database).all() if not each.is_removed]
-    joined = [file.signer(file.meter_key) for file in files]
-    found: dict[MandateId, MandateRow] = {}
+    joined, rows = joined_signers(keys), []
     for signer in (provider, *joined):
         with suppress(*(() if signer is provider else (AccessDenied,))):  # that provider has left
-            rows = client.mandates(signer=signer) if len(found) < len(wanted) else []
-            found |= {
-                x.mandate: x for x in rows if x.mandate in wanted and x.payee == signer.principal
-            }
-    for missing in wanted - found.keys():
-        raise LookupError(f"mandate {missing.hex()} not found, or not given to this provider")
-    by_payee = {row.payee: row.mandate for row in found.values()}
-    if len(by_payee) < len(found) or len({row.payer_account for row in found.values()}) > 1:
-        raise InvalidArgument("The mandates must be from one account, and one per provider.")
-    is_own = provider.principal not in {each.principal for each in joined}
-    own = by_payee.pop(provider.principal, None) if is_own else None
-    payer = Payer(found[mandate].payer_account, customer, None, own, 0, tuple(by_payee.items()))
-    return keys.make(name, payer, restrictions)
+            rows += [x for x in client.mandates(signer=signer) if x.payee == signer.principal]
+    return keys.make(name, mandated_payer(rows, wanted, customer, joined), restrictions)

@@ -4,7 +4,7 @@ import asyncio
 import json
 import time
 from contextlib import AsyncExitStack
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 
 import aiohttp
 import pytest
@@ -108,7 +108,7 @@ async def eventually(check) -> None:
 async def test_a_key_reads_its_own_calls_and_receipts_and_no_others(place, monkeypatch):
     monkeypatch.setattr(limits, "HISTORY_PAGE_RECORDS", 3)
     monkeypatch.setattr(limits, "MAX_SEARCHED_RECORDS", 5)
-    hub, keys = place.hub, ApiKeys(place.hub.directory)
+    hub = place.hub
     ann, payer = await hub.customer("ann")
     given = [
         (
@@ -125,9 +125,12 @@ async def test_a_key_reads_its_own_calls_and_receipts_and_no_others(place, monke
         )
         for lab in hub.labs.values()
     ]
-    mandated = keys.make("mandated", replace(payer, signer=None, mandates=tuple(given)))
     bob, _ = await hub.customer("bob")
     await place.start()
+    new = {"name": "m", "customer": payer.principal.hex(), "mandates": [x.hex() for _, x in given]}
+    mandated = (await place.send(TOKEN, "POST /admin/v1/keys", new)).json["api_key"]
+    unknown = new | {"name": "n", "mandates": ["0" * 32]}
+    assert (await place.send(TOKEN, "POST /admin/v1/keys", unknown)).error == (400, "invalid_value")
     receipts = {ann: [], mandated: [], bob: []}
     for provider in ("lab-a", "lab-b", "lab-b", "lab-a", "lab-a"):
         for key, own in receipts.items():

@@ -103,7 +103,7 @@ def _settings(name: str, model: type[BaseModel]) -> Entries:
         alias = field.validation_alias or key
         keys = getattr(alias, "choices", [alias])
         words += [*keys, *(["!" + "|".join(keys)] if field.is_required() else [])]
-        for table in _models(field.annotation):
+        for table in (each for each in _models(field.annotation) if each is not model):
             yield from (each for key in keys for each in _settings(f"{name}.{key}", table))
     yield f"settings {name}", " ".join(sorted(words))
 

@@ -6,7 +6,14 @@ import re
 from collections.abc import Awaitable, Callable
 from typing import Final, TypeVar
 
-from tallystick import InvalidArgument, RecordRefused, Refused, TallystickError
+from tallystick import (
+    InvalidArgument,
+    MandateId,
+    PrincipalId,
+    RecordRefused,
+    Refused,
+    TallystickError,
+)
 from tallystick.profile import load_signer
 from tallystick.texts.settings_files import Section, checked
 from tallystick_gateway import refusals
@@ -22,7 +29,7 @@ from tallystick_gateway.errors import (
 )
 from tallystick_gateway.http.exchange import Exchange
 from tallystick_gateway.json_codec import Json, JsonLimits, dumps, parse_request
-from tallystick_gateway.providers import Members, ProviderFile
+from tallystick_gateway.providers import Id, Members, ProviderFile
 from tallystick_gateway.service import Service
 from tallystick_gateway.settings import Name
 from tallystick_gateway.store.encryption import from_environment
@@ -41,7 +48,9 @@ class _NewCustomer(Restrictions):
 
 class _NewKey(Restrictions):
     name: Name
-    like: Name
+    like: Name | None = None
+    mandates: tuple[Id, ...] = ()
+    customer: Id | None = None
 
 
 class _KeyChange(Restrictions):
@@ -133,8 +142,18 @@ class AdminApi:
 
     async def _add_key(self, exchange: Exchange, _: str) -> Json:
         given = await self._body(exchange, _NewKey)
-        arguments = self._keys, given.name, given.like, _restrictions(given)
-        return {"name": given.name, "api_key": await asyncio.to_thread(copy_key, *arguments)}
+        name, restrictions = given.name, _restrictions(given)
+        if given.like and not (given.mandates or given.customer):
+            secret = await asyncio.to_thread(copy_key, self._keys, name, given.like, restrictions)
+        elif given.mandates and given.customer and not given.like:
+            mandates = {MandateId(bytes.fromhex(each)) for each in given.mandates}
+            customer = PrincipalId(bytes.fromhex(given.customer))
+            secret = await self._administration.add_mandated_key(
+                name, mandates, customer, restrictions
+            )
+        else:
+            raise invalid_request("like", "An API key needs either like, or mandates and customer.")
+        return {"name": name, "api_key": secret}
 
     async def _get_key(self, _: Exchange, name: str) -> Json:
         return describe_key(await asyncio.to_thread(self._keys.get, name))
