@@ -9,6 +9,7 @@ import os
 import tempfile
 from base64 import b64decode, b64encode
 from collections.abc import Mapping
+from contextlib import closing
 from pathlib import Path
 from typing import Final
 
@@ -16,7 +17,7 @@ from tallystick.profile import FILE_NAME as PROFILE_FILE
 from tallystick.profile import find_profile, load_profile, members_path, write_profile
 from tallystick.texts.address_book import UnitEntry, load_book
 from tallystick.texts.text_files import replacing
-from tallystick_gateway.errors import ConfigurationError
+from tallystick_gateway.errors import ConfigurationError, DatabaseUnavailable
 from tallystick_gateway.settings import FILE_NAME, Settings, as_toml
 from tallystick_gateway.store.database import URL_VARIABLE, Database
 
@@ -30,18 +31,26 @@ def is_replica(directory: Path) -> bool:
 
 
 def prepare(directory: Path) -> None:
-    """Makes a directory without settings a replica, if the environment names a database.
+    """Makes a directory without settings a replica, if the environment names a database, or updates
+    a replica's settings and keys.
 
     Raises:
         ConfigurationError: The database has no settings, or its secret is missing.
-        DatabaseUnavailable: It does not answer.
+        DatabaseUnavailable: It does not answer, and the directory has no settings yet.
     """
-    if os.environ.get(URL_VARIABLE) and not (directory / FILE_NAME).exists():
-        database = Database(directory)
+    has_settings = (directory / FILE_NAME).exists()
+    if is_replica(directory) and not os.environ.get(URL_VARIABLE):
+        raise ConfigurationError(  # it would start with an empty SQLite database
+            f"{directory} is a replica, but {URL_VARIABLE} is not set.",
+            advice="Set it to the URL of the gateway's PostgreSQL database.",
+        )
+    if is_replica(directory) or (os.environ.get(URL_VARIABLE) and not has_settings):
         try:
-            fetch(database)
-        finally:
-            database.close()
+            with closing(Database(directory)) as database:
+                fetch(database)
+        except DatabaseUnavailable:
+            if not has_settings:  # otherwise the gateway waits for the database
+                raise
 
 
 def publish(database: Database, settings: Settings) -> None:
