@@ -1,5 +1,7 @@
 """Backs up and restores a gateway's database, and rotates its secret."""
 
+import tempfile
+from contextlib import closing
 from pathlib import Path
 from typing import Final
 
@@ -19,21 +21,27 @@ def back_up(database: Database, path: Path) -> None:
     """Writes a consistent copy to a new SQLite file. Private keys stay encrypted.
 
     Raises:
-        ConfigurationError: The file exists.
+        ConfigurationError: The file exists, or cannot be created.
     """
     if path.exists():
         raise ConfigurationError(f"{path} already exists.", advice="Choose another file.")
-    partial = path.with_name(f"{path.name}.partial")
-    partial.unlink(missing_ok=True)
-    copy = Database(database.directory, file=partial)
-    with database.connect() as source, copy.connect() as target:
-        if database.is_remote:
-            source.exec_driver_sql("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ")
-        else:
-            source.exec_driver_sql("BEGIN")
-        _copy(source, target)
-    copy.close()
-    partial.rename(path)
+    try:
+        folder = tempfile.TemporaryDirectory(prefix=f".{path.name}.", dir=path.parent)
+    except OSError as error:
+        raise ConfigurationError(f"Cannot create {path}: {error.strerror}.") from error
+    with folder:  # also removes SQLite's other files, and a partial copy
+        partial = Path(folder.name, SQLITE_FILE)
+        with (
+            closing(Database(database.directory, file=partial)) as copy,
+            database.connect() as source,
+            copy.connect() as target,
+        ):
+            if database.is_remote:
+                source.exec_driver_sql("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ")
+            else:
+                source.exec_driver_sql("BEGIN")
+            _copy(source, target)
+        partial.rename(path)
 
 
 def restore(database: Database, path: Path) -> None:
