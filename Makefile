@@ -65,7 +65,7 @@ help:
 	@echo "make economy a day of a token economy; ECONOMY='--requests 500 --seconds 30'"
 	@echo "make demo    three nodes settle real usage and survive a kill"
 	@echo "make test    the tests to run while working: minutes"
-	@echo "make test-all   all tests, Python and Rust, and the fuzzers"
+	@echo "make test-all   all tests, Python and Rust, and the fuzzers; needs PostgreSQL"
 	@echo "make test-real  the gateway with a real model server and real clients"
 	@echo "make check   format, lint, types, then all tests"
 	@echo "make lint    the first three of these"
