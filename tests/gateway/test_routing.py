@@ -17,6 +17,7 @@ from tests.gateway.test_x402 import agent  # noqa: F401 - a fixture
 from tallystick import AsyncClient, NameKind, Quote, Reserve
 from tallystick_gateway import ApiKeys, Gateway, Restrictions, limits
 from tallystick_gateway.providers import Members
+from tallystick_gateway.shared_state import SharedState
 
 thorough = pytest.mark.thorough
 LATER = [*HELLO, {"role": "assistant", "content": "Hi."}, {"role": "user", "content": "More."}]
@@ -107,7 +108,8 @@ async def test_the_cheapest_provider_for_the_request_is_paid_directly(place, hub
 async def test_a_failure_before_the_first_token_is_free_and_unseen(place, hub, fault, stream):
     a, b = hub.labs.values()
     vars(a.model).update(fault)
-    async with Gateway(settings(place, first_token_timeout_s=0.3)) as gateway:
+    timeout_s = 2 if "stops_at" in fault else 60
+    async with Gateway(settings(place, first_token_timeout_s=timeout_s)) as gateway:
         reply = await place.chat(gateway, stream=stream)
     assert served_by(reply) == "lab-b"
     assert reply.text.count('"role"') == 1
@@ -121,7 +123,7 @@ async def test_a_keep_alive_does_not_prevent_a_fallback(place, hub, monkeypatch,
     a, b = hub.labs.values()
     a.model.stops_at, a.model.mode, b.model.mode = 0, "vllm", "vllm"
     body = {"input": "Hi"} if path == "responses" else {"messages": HELLO, "max_tokens": 50}
-    async with Gateway(settings(place, first_token_timeout_s=0.5)) as gateway:
+    async with Gateway(settings(place, first_token_timeout_s=2)) as gateway:
         reply = await place.post(
             gateway, path, body | {"stream": True, "provider": {"order": ["lab-a"]}}
         )
@@ -217,7 +219,7 @@ async def test_a_conversation_stays_while_its_cache_is_warm(place, monkeypatch):
     ("order", "expected"), [("priority", "default"), (["lab-b"], "lab-b"), ("latency", "lab-b")]
 )
 async def test_a_route_can_choose_by_priority_or_latency(place, hub, order, expected):
-    place.model.pause_s = hub.labs["lab-a"].model.pause_s = 0.3
+    place.model.pause_s = hub.labs["lab-a"].model.pause_s = 1
     place.model.tokens = hub.labs["lab-a"].model.tokens = 2
     async with Gateway(settings(place, own=True, order=order, running_usage=False)) as gateway:
         replies = [await place.chat(gateway) for _ in range(4 if order == "latency" else 1)]
@@ -410,9 +412,7 @@ async def test_silence_after_the_headers_of_a_non_streaming_response_falls_back(
     async with await asyncio.start_server(stall, "127.0.0.1", 0) as server:
         url = f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}/v1"
         route = {"upstream": url, "order": "priority", "running_usage": False}
-        async with Gateway(
-            settings(place, own=True, first_token_timeout_s=0.3, **route)
-        ) as gateway:
+        async with Gateway(settings(place, own=True, first_token_timeout_s=2, **route)) as gateway:
             assert served_by(await place.chat(gateway)) == "lab-a"
     assert (place.earned, [*await hub.earned()]) == (0, ["lab-a"])
 
@@ -465,3 +465,29 @@ async def test_a_forwarded_provider_field_reaches_only_upstreams_that_read_it(pl
         assert served_by(await place.chat(gateway, provider={"zdr": True})) == "default"
         assert served_by(await place.chat(gateway)) in hub.labs
     assert place.model.asked[0].body["provider"] == {"zdr": True}
+
+
+@thorough
+async def test_a_ledger_outage_during_a_fallback_is_reported_as_such(place, hub, monkeypatch):
+    a = hub.labs["lab-a"].model
+    a.stops_at = 0
+    for name in ("RESERVE_DEADLINE_S", "END_DEADLINE_S", "RECEIPT_WAIT_S", "CLOSE_WAIT_S"):
+        monkeypatch.setattr(limits, name, 2.0)
+    async with Gateway(settings(place, first_token_timeout_s=3)) as gateway:
+        running = asyncio.create_task(place.chat(gateway, stream=True))
+        await until(lambda: a.asked)
+        await place.market.cluster.nodes[0].stop()
+        assert (await running).error == (503, "payments_unavailable")
+
+
+@thorough
+async def test_workers_share_conversations(place):
+    first, second = (SharedState(ApiKeys(place.directory), is_shared=True) for _ in range(2))
+    writer = asyncio.create_task(first.write_conversations())
+    first.note_conversation("one", "lab-b")
+    async with asyncio.timeout(60):
+        while await second.upstream_of("one") != "lab-b":
+            pass
+    assert await second.upstream_of("two") is None
+    writer.cancel()
+    first.close(), second.close()

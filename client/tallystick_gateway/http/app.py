@@ -41,6 +41,8 @@ _EXPOSED_HEADERS: Final = (
     *(f"x-tallystick-{name}" for name in ("hold", "cost", "receipt", "dropped", "provider")),
     *("payment-required", "payment-response", "retry-after"),
 )
+# If one of these prevents a fallback, the client gets it instead of the upstream's error.
+_OWN_FAILURES: Final = frozenset({"payments_unavailable", "gateway_overloaded", "journal_full"})
 _JSON_LIMITS: Final = JsonLimits()
 _X402_JSON_LIMITS: Final = JsonLimits(
     _JSON_LIMITS.containers // limits.X402_JSON_DIVISOR,
@@ -193,10 +195,10 @@ class Application:
             failed = exchange.relay
             try:
                 call = await self._service.open(plan)
-            except ApiError:
+            except ApiError as error:
                 if failed is None:
                     raise
-                await failed.send_failure()
+                await failed.send_failure(error if error.code in _OWN_FAILURES else None)
                 return
             exchange.responder.name_dropped(call.request.prompt.dropped)
             call.request.prompt.dropped.clear()

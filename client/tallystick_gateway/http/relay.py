@@ -148,7 +148,10 @@ class Relay:
             if self._response is not None:
                 self._response.close()  # its end has usually arrived, so it returns to the pool
 
-    async def send_failure(self) -> None:
+    async def send_failure(self, instead: ApiError | None) -> None:
+        """Sends the error of this failed attempt, or another one in its place."""
+        if instead is not None:
+            self._error, self._reader.failed_in_stream = instead, False
         await self._finish(None, Charge())
 
     def _commit(self) -> None:
