@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import Annotated, Any, Final
 
 from pydantic import Field
-from sqlalchemy import ColumnElement, select
+from sqlalchemy import ColumnElement, bindparam, select
 
 from tallystick import AccountId, MandateId, PrincipalId, Signer, SigningKey, read_key_file
 from tallystick.environment import MACHINE
@@ -41,6 +41,10 @@ _OLD_DIRECTORY: Final = "spend-keys"
 _ACCOUNT: Final = re.compile('^account = "([0-9a-f]{32})"', re.MULTILINE)  # as `init` writes it
 _SECRET_BYTES: Final = 32
 _TAG_BYTES: Final = 16
+# Built once, because building it costs as much as running it. See `Database.decrypted`.
+_BY_HASH: Final = select(
+    API_KEYS, select(STATE.c.secret_check).scalar_subquery().label("secret_check")
+).where(API_KEYS.c.hash == bindparam("hash"), API_KEYS.c.revoked_at == 0)
 
 
 class Restrictions(Section):
@@ -251,8 +255,17 @@ class ApiKeys:
 
     def payer_by_hash(self, hashed: str) -> tuple[str, Payer] | None:
         """Returns an API key's name and payer, given the SHA-256 of its secret in hex."""
-        found = self.find(API_KEYS.c.hash == hashed)
-        return (found[0][0].name, found[0][1]) if found and found[0][0].is_valid else None
+        found = self.find_by_hash(hashed)
+        return (found[0].name, found[1]) if found and found[0].is_valid else None
+
+    def find_by_hash(self, hashed: str) -> tuple[ApiKey, Payer] | None:
+        """Returns the API key with this hash and its payer, unless it is unknown or revoked."""
+        with self.database.connect() as connection:
+            row = connection.execute(_BY_HASH, {"hash": hashed}).mappings().first()
+        if row is None:
+            return None
+        key = _key_of(row)
+        return key, _payer(key, self.database.cipher_for(row["secret_check"]).decrypt(row))
 
     def find(self, *conditions: ColumnElement[bool]) -> list[tuple[ApiKey, Payer]]:
         """Returns the matching keys that are not revoked, each with its payer."""

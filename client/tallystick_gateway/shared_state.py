@@ -84,17 +84,15 @@ class SharedState:
         revision = self.revision
         self._lookups += 1
         try:
-            found = await self.run(
-                partial(self.keys.find, API_KEYS.c.hash == hashed), self._lookup_threads
-            )
+            found = await self.run(partial(self.keys.find_by_hash, hashed), self._lookup_threads)
         except ConfigurationError as error:
             _LOG.error("Cannot read an API key: %s", error)
             raise DatabaseUnavailable("The gateway cannot read this API key.") from None
         finally:
             self._lookups -= 1
         if found and revision == self.revision:  # else its eviction may already have passed
-            _remember(self._cache, hashed, found[0])
-        return found[0] if found else None
+            _remember(self._cache, hashed, found)
+        return found
 
     async def claim(self, name: str, seconds: float) -> bool:
         """Takes a name for so long, and returns whether no worker had it."""
