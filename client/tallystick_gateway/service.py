@@ -432,6 +432,8 @@ def _surcharge(pricing: Pricing, request: Request) -> int:
     Otherwise a provider could win each call with low prices for input and output, and then report a
     meter or a length whose price is huge.
     """
+    if pricing.is_flat:
+        return 0
     prompt, output, prices = request.prompt_bound(), request.output_bound, pricing.per_million()
     counts = {Meter.INPUT: prompt, Meter.OUTPUT: output, Meter.REQUEST: 1}
     plain = sum(prices.get(meter, 0) * count for meter, count in counts.items()) // 1_000_000 + 1

@@ -91,7 +91,7 @@ class SharedState:
         finally:
             self._lookups -= 1
         if found and revision == self.revision:  # else its eviction may already have passed
-            _remember(self._cache, hashed, found)
+            _remember(self._cache, hashed, found, limits.MAX_CACHED_KEYS)
         return found
 
     async def claim(self, name: str, seconds: float) -> bool:
@@ -129,7 +129,7 @@ class SharedState:
 
     def note_conversation(self, conversation: str, upstream: str) -> None:
         entry = upstream, int(time.time() + limits.PROMPT_CACHE_S)
-        _remember(self._conversations, conversation, entry)
+        _remember(self._conversations, conversation, entry, limits.MAX_CACHE_ENTRIES)
         if self.is_shared and not self.is_unreachable:
             self._unwritten[conversation] = entry
             self._has_unwritten.set()
@@ -222,8 +222,8 @@ class SharedState:
         return row[0], row[1]
 
 
-def _remember(cache: OrderedDict[str, _T], name: str, value: _T) -> None:
+def _remember(cache: OrderedDict[str, _T], name: str, value: _T, size: int) -> None:
     cache[name] = value
     cache.move_to_end(name)
-    if len(cache) > limits.MAX_CACHE_ENTRIES:
+    if len(cache) > size:
         cache.popitem(last=False)

@@ -74,7 +74,8 @@ class Pricing:
     else from the rate card.
 
     `meters` are those that have a price. If `is_redeemed`, the ledger has the quote, so holds need
-    not carry it. `quote_hex` is for the journal, and empty for a rate card.
+    not carry it. `quote_hex` is for the journal, and empty for a rate card. If `is_flat`, no token
+    can cost more than the input or output price.
     """
 
     terms: CardTerms
@@ -83,9 +84,12 @@ class Pricing:
     card: ListedCard | None = None
     is_redeemed: bool = False
     quote_hex: str = field(init=False)
+    is_flat: bool = field(init=False)
 
     def __post_init__(self) -> None:
         self.quote_hex = "" if self.quote is None else self.quote.hex()
+        has_bands = self.card is not None and any(line.above for line in self.card.lines)
+        self.is_flat = not (has_bands or self.meters.keys() & {*_COSTLY_INPUT, Meter.REASONING})
 
     def fit(self, usage: Usage) -> Usage:
         """Returns the usage with each unpriced meter's count moved to the broader meter that has a
