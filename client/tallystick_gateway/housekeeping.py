@@ -65,8 +65,6 @@ class Housekeeping:
         except (ConnectionFailed, NoLeader, DatabaseUnavailable):
             pass  # reported elsewhere
         except TallystickError as error:
-            if isinstance(error, AccessDenied) and provider.member and provider.member.is_removed:
-                provider.payee.has_left = True
             self._report(provider, job, str(error))
         except Exception as error:  # noqa: BLE001 - the next round must still come
             log_bug(error)
@@ -81,21 +79,28 @@ class Housekeeping:
         its holds.
         """
         payee, member = provider.payee, provider.member
-        if member is None or member.is_removed:
+        if member is None:
             return
-        try:
-            row = await self._client.accounts.get(payee.account, signer=payee.signer)
-            provider.is_frozen = row is None or row.is_frozen
-        except AccessDenied:
-            # If the hub's own key is denied too, the cause is elsewhere, and this raises.
-            await self._client.accounts.get(self._service.catalog.own.payee.account)
-            payee.has_left = True
-        if payee.has_left or payee.has_overcharged:
+        if not payee.has_left:
+            try:
+                await self._read_account(provider)
+            except AccessDenied:
+                # A skewed clock denies any key. Then the hub's own is denied too, which raises.
+                await self._client.accounts.get(self._service.catalog.own.payee.account)
+                try:
+                    await self._read_account(provider)
+                except AccessDenied:
+                    payee.has_left = provider.member is member  # else it may have a new key
+        if (payee.has_left or payee.has_overcharged) and not member.is_removed:
             reason = "has revoked its key" if payee.has_left else "has overcharged a customer"
             with suppress(NotFound):  # another worker was faster
                 members = Members(self._state.keys.database)
-                await self._state.run(partial(members.remove, provider.name, member.file.account))
+                await self._state.run(partial(members.remove, provider.name, member.file))
                 _LOG.warning("The provider %s is removed: it %s.", provider.name, reason)
+
+    async def _read_account(self, provider: Provider) -> None:
+        row = await self._client.accounts.get(provider.payee.account, signer=provider.payee.signer)
+        provider.is_frozen = row is None or row.is_frozen
 
     async def _collect(self, provider: Provider) -> None:
         member, service, account = provider.member, self._service, provider.payee.account

@@ -70,6 +70,8 @@ CONVERSATION_BATCH_S: Final = 0.05
 # its first amount. A hold that is this many times more expensive than the input and output prices
 # suggest counts against the provider's rank.
 MAX_HOLD_FACTOR: Final = 4
+# Images size a hold, so a provider could otherwise make it as large as it likes.
+MAX_PROVIDER_IMAGE_TOKENS: Final = 32_768
 # Distinct servers of one provider. `/health` asks all of them.
 MAX_PROVIDER_SERVERS: Final = 32
 # How often a hub checks that a provider's key is valid, and collects its commission. Each

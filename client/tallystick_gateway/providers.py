@@ -68,6 +68,9 @@ class ProviderFile(Section):
         for model, route in routes.items():
             if names := sorted(route.model_dump(exclude_defaults=True).keys() & _HUB_ONLY):
                 raise ValueError(f"{model!r} sets {names[0]}, which only the hub may set")
+            if route.image_tokens > limits.MAX_PROVIDER_IMAGE_TOKENS:
+                most = limits.MAX_PROVIDER_IMAGE_TOKENS
+                raise ValueError(f"{model!r} must have at most {most:,} image_tokens")
             if not route.upstream:
                 raise ValueError(f"{model!r} has no upstream")
         if len({route.upstream for route in routes.values()}) > limits.MAX_PROVIDER_SERVERS:
@@ -163,13 +166,16 @@ class Members:
                 insert.on_conflict_do_update(index_elements=["account"], set_=row)
             )
 
-    def remove(self, name: str, account: str | None = None) -> None:
-        """Stops routing to a provider, if given only the one with this account. Its running calls
-        finish and are charged.
+    def remove(self, name: str, only: ProviderFile | None = None) -> None:
+        """Stops routing to a provider, unless `only` is given and is not its file any more. Its
+        running calls finish and are charged.
         """
         with self._database.change() as change:
+            if only is not None and not any(
+                x.file == only and not x.is_removed for x in self.all()
+            ):
+                raise NotFound(f"Provider {name} not found.")
             update = PROVIDERS.update().where(PROVIDERS.c.name == name, ~PROVIDERS.c.is_removed)
-            update = update.where(PROVIDERS.c.account == account) if account else update
             update = update.values(is_removed=True, revision=change.revision)
             if not (name.isprintable() and change.connection.execute(update).rowcount):
                 raise NotFound(f"Provider {name} not found.")

@@ -196,6 +196,7 @@ def test_a_provider_file_that_could_not_be_read_back_is_refused():
     for routes, problem in (
         ({"m": {"max_output": 1, "order": "price"}}, "no upstream"),
         (many, "32"),
+        ({"m": ROUTE | {"image_tokens": 10**6}}, "image_tokens"),
     ):
         with pytest.raises(ConfigurationError, match=problem):
             checked(ProviderFile, ids | {"routes": routes}, "file")

@@ -14,8 +14,10 @@ from tests.gateway.hub import Hub
 from tests.gateway.test_leaving import until
 from tests.gateway.test_x402 import agent  # noqa: F401 - a fixture
 
-from tallystick import AsyncClient, NameKind, Quote, Reserve
+from tallystick import AccessDenied, AsyncClient, NameKind, Quote, Reserve
+from tallystick.resources.accounts import Accounts
 from tallystick_gateway import ApiKeys, Gateway, Restrictions, limits
+from tallystick_gateway.errors import NotFound
 from tallystick_gateway.providers import Members
 from tallystick_gateway.shared_state import SharedState
 
@@ -447,7 +449,7 @@ async def test_a_huge_price_on_a_finer_meter_does_not_win_and_holds_grow_only_so
     async with Gateway(settings(place)) as gateway:
         assert served_by(await place.chat(gateway)) == "lab-a"
     first = place.sent(Reserve)[0].maximum
-    assert first <= (await hub.earned())["lab-a"] <= limits.MAX_HOLD_FACTOR * first
+    assert (await hub.earned())["lab-a"] == limits.MAX_HOLD_FACTOR * first
 
 
 @thorough
@@ -491,3 +493,29 @@ async def test_workers_share_conversations(place):
     assert await second.upstream_of("two") is None
     writer.cancel()
     first.close(), second.close()
+
+
+@thorough
+async def test_one_denied_read_does_not_remove_a_provider(place, hub, monkeypatch):
+    get, denied = Accounts.get, []
+
+    async def deny_once(accounts, account, **options):
+        if account == hub.labs["lab-a"].file.account_id and not denied:
+            denied.append(account)
+            raise AccessDenied("The read token has expired.")
+        return await get(accounts, account, **options)
+
+    monkeypatch.setattr(Accounts, "get", deny_once)
+    async with Gateway(settings(place)) as gateway:
+        assert (served_by(await place.chat(gateway)), len(denied)) == ("lab-a", 1)
+
+
+@thorough
+async def test_a_worker_with_an_old_key_does_not_remove_the_new_one(place, hub):
+    members, old = Members(ApiKeys(place.directory).database), hub.labs["lab-a"].file
+    new = old.model_copy(update={"meter_key": "1" * 64})
+    members.add(new)
+    with pytest.raises(NotFound):
+        members.remove("lab-a", old)
+    members.remove("lab-a", members.all()[0].file)
+    assert [each.is_removed for each in members.all()] == [True, False]

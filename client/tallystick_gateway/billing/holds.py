@@ -118,8 +118,7 @@ class Hold:
         self._created_at_ns = at_ns
         # The smallest extension that was refused. A refusal is a record, so none is repeated.
         self._refused = inf if self.payer.signer or self.payer.mandate else 0
-        if not self.payee.is_own:
-            self._refused = min(self._refused, (limits.MAX_HOLD_FACTOR - 1) * amount + 1)
+        self._most = inf if self.payee.is_own else limits.MAX_HOLD_FACTOR * amount
 
     def cost(self, usage: Usage) -> int:
         """Returns the price of a usage, in minor units."""
@@ -129,10 +128,13 @@ class Hold:
         """Increases the hold if a usage costs more than the reserved amount. Returns whether the
         hold now covers the cost.
         """
-        missing = self.cost(usage) - self.amount
+        return await self._grow_to(self.cost(usage))
+
+    async def _grow_to(self, amount: int) -> bool:
+        missing = amount - self.amount
         if missing <= 0:
             return True
-        if missing >= self._refused:
+        if missing >= self._refused or amount > self._most:
             return False
         try:
             await self._holds.extend(self, missing, limits.RESERVE_DEADLINE_S)
@@ -174,8 +176,7 @@ class Hold:
             else:
                 with suppress(JournalFull):  # it is charged all the same
                     self.record(used)
-                if amount > self.amount:
-                    await self.cover(used.usage)
+                await self._grow_to(amount if amount <= self._most else int(self._most))
                 capture = partial(
                     self._holds.client.holds.capture,
                     self.id,
@@ -386,8 +387,8 @@ class Holds:
         async def end() -> Receipt | None:
             receipt = await self._end_with_retries(hold.id, hold.payee, capture)
             self._queue.hold_ended(hold.payer.account)
-            if receipt is None and not hold.payee.is_own:
-                self._spawn(self._check_captured(hold, cost))
+            if receipt is None and not (hold.payee.is_own or hold.payee.has_left):
+                await self._check_captured(hold, cost)
             return receipt
 
         del self._active[hold.id]

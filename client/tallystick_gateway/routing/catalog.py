@@ -138,12 +138,11 @@ class Catalog:
             self.providers[file.account_id] = provider
         before = provider.member and provider.member.file
         if provider.member and provider.member.is_removed and not member.is_removed:  # added again
-            provider.payee.has_left = False
+            provider.payee.has_left = provider.payee.has_overcharged = False
         if before and before.meter_key != file.meter_key:
             provider.payee.signer, provider.payee.has_left = signer, False
         if file.price_key and file.price_key != (before and before.price_key):
             provider.quotes = Quotes(client, file.signer(file.price_key), self._unit, symbol)
-        provider.payee.has_overcharged &= not member.is_removed  # the hub may add it again
         provider.name, provider.member = file.name, member
         return provider
 
