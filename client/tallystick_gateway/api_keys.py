@@ -31,7 +31,7 @@ from tallystick_gateway.billing.payer import Payer
 from tallystick_gateway.directory import is_in_use
 from tallystick_gateway.errors import ConfigurationError, NameTaken, NotFound
 from tallystick_gateway.settings import FILE_NAME, Name
-from tallystick_gateway.store.database import URL_VARIABLE, Change, Database
+from tallystick_gateway.store.database import URL_VARIABLE, Change, Database, select_sealed
 from tallystick_gateway.store.schema import API_KEYS, CUSTOMERS, STATE
 
 _LOG: Final = logging.getLogger("tallystick.gateway")
@@ -41,10 +41,9 @@ _OLD_DIRECTORY: Final = "spend-keys"
 _ACCOUNT: Final = re.compile('^account = "([0-9a-f]{32})"', re.MULTILINE)  # as `init` writes it
 _SECRET_BYTES: Final = 32
 _TAG_BYTES: Final = 16
-# Built once, because building it costs as much as running it. See `Database.decrypted`.
-_BY_HASH: Final = select(
-    API_KEYS, select(STATE.c.secret_check).scalar_subquery().label("secret_check")
-).where(API_KEYS.c.hash == bindparam("hash"), API_KEYS.c.revoked_at == 0)
+_UNREVOKED: Final = select_sealed(API_KEYS).where(API_KEYS.c.revoked_at == 0)
+# Built once, because building it costs as much as running it.
+_BY_HASH: Final = _UNREVOKED.where(API_KEYS.c.hash == bindparam("hash"))
 
 
 class Restrictions(Section):
@@ -260,17 +259,11 @@ class ApiKeys:
 
     def find_by_hash(self, hashed: str) -> tuple[ApiKey, Payer] | None:
         """Returns the API key with this hash and its payer, unless it is unknown or revoked."""
-        with self.database.connect() as connection:
-            row = connection.execute(_BY_HASH, {"hash": hashed}).mappings().first()
-        if row is None:
-            return None
-        key = _key_of(row)
-        return key, _payer(key, self.database.cipher_for(row["secret_check"]).decrypt(row))
+        return next(map(_with_payer, self.database.decrypted(_BY_HASH, hash=hashed)), None)
 
     def find(self, *conditions: ColumnElement[bool]) -> list[tuple[ApiKey, Payer]]:
         """Returns the matching keys that are not revoked, each with its payer."""
-        rows = self.database.decrypted(API_KEYS, API_KEYS.c.revoked_at == 0, *conditions)
-        return [(key := _key_of(row), _payer(key, seed)) for row, seed in rows]
+        return [*map(_with_payer, self.database.decrypted(_UNREVOKED.where(*conditions)))]
 
     def _select(self, *conditions: ColumnElement[bool]) -> list[ApiKey]:
         query = select(API_KEYS).where(*conditions).order_by(API_KEYS.c.position)
@@ -278,7 +271,8 @@ class ApiKeys:
             return [_key_of(row) for row in connection.execute(query).mappings()]
 
     def _decrypted(self, name: str) -> tuple[ApiKey, bytes]:
-        ((row, seed),) = self.database.decrypted(API_KEYS, API_KEYS.c.name == self.get(name).name)
+        query = select_sealed(API_KEYS).where(API_KEYS.c.name == self.get(name).name)
+        ((row, seed),) = self.database.decrypted(query)
         return _key_of(row), seed
 
     def _alter(self, name: str, **values: object) -> ApiKey:
@@ -383,6 +377,12 @@ def _key_of(row: Any) -> ApiKey:  # noqa: ANN401 - a mapping of columns
     values["mandates"] = [*map(tuple, values["mandates"])]
     lists = {name: tuple(value) for name, value in values.items() if type(value) is list}
     return ApiKey(**values | lists)
+
+
+def _with_payer(decrypted: tuple[Any, bytes]) -> tuple[ApiKey, Payer]:
+    row, seed = decrypted
+    key = _key_of(row)
+    return key, _payer(key, seed)
 
 
 def _payer(key: ApiKey, seed: bytes) -> Payer:

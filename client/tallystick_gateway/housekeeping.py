@@ -111,10 +111,8 @@ class Housekeeping:
             service.metrics.arrears.labels(provider.name).set(0)
         if not (member and card) or provider.payee.has_left:
             return
-        totals, own = (
-            (self._latest.get(account) or member).totals,
-            service.catalog.own.payee.account,
-        )
+        totals = (self._latest.get(account) or member).totals
+        own = service.catalog.own.payee.account
         result = await collect(self._client, own, provider.payee, card, totals)
         if result is None:
             return
@@ -137,10 +135,8 @@ class Housekeeping:
             return
         providers = self._service.catalog.providers.values()
         count = sum(each.quotes.count for each in providers if each.quotes)
-        is_needed, name = (
-            count > limits.MAX_QUOTES_PER_WEEK,
-            f"cards {provider.payee.account.hex()}",
-        )
+        is_needed = count > limits.MAX_QUOTES_PER_WEEK
+        name = f"cards {provider.payee.account.hex()}"
         stored = await self._state.run(partial(database.read_document, name)) or []
         cards = [CardId(bytes.fromhex(each)) for each in stored]
         try:

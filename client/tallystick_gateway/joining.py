@@ -29,13 +29,13 @@ from tallystick import (
     SigningKey,
 )
 from tallystick.environment import MACHINE
+from tallystick.resources.price_lists import NO_CARD
 from tallystick.statements.commission import FEE_METER, FEE_MODEL, fee_rate
 from tallystick.texts.settings_files import checked
 from tallystick_gateway import limits
 from tallystick_gateway.providers import ProviderFile
 from tallystick_gateway.settings import FREE, Route, commission_rate
 
-_NO_CARD: Final = CardId(bytes(16))
 _MANDATE_S: Final = 399 * 86_400  # the ledger allows 400 days
 _NOTICE_S: Final = 70  # the ledger requires 60 s
 
@@ -45,9 +45,13 @@ def publish_fee_card(client: Client, unit: str, commission: str, *, owner: Signe
     if rate := commission_rate(commission):
         wanted = (NameKind.MODEL, FEE_MODEL), (NameKind.METER, FEE_METER)
         names = client.names.ensure(wanted, signer=owner)
-        lines = [Price(_NO_CARD, names[wanted[0]], names[wanted[1]], rate)]
-        if client.cards.find(unit, lines, signer=owner) is None:
-            client.cards.publish(unit, lines, effective_in_s=_NOTICE_S, signer=owner)
+        lines = [Price(NO_CARD, names[wanted[0]], names[wanted[1]], rate)]
+        _publish_once(client, unit, lines, owner)
+
+
+def _publish_once(client: Client, unit: str, lines: list[Price], owner: Signer) -> None:
+    if client.cards.find(unit, lines, signer=owner) is None:
+        client.cards.publish(unit, lines, effective_in_s=_NOTICE_S, signer=owner)
 
 
 def join_hub(
@@ -108,8 +112,8 @@ def join_hub(
     lines = register_prices(client, routes, unit, owner)
     if shares_price_key:
         client.keys.add(price, Scope.PRICE, signer=owner)
-    elif lines and client.cards.find(unit, lines, signer=owner) is None:
-        client.cards.publish(unit, lines, effective_in_s=_NOTICE_S, signer=owner)
+    elif lines:
+        _publish_once(client, unit, lines, owner)
     account = client.accounts.open(unit, signer=owner).id
     client.keys.add(meter, Scope.METER, signer=owner)
     client.limits.set(LimitOf.key(meter.public_key), unit, refunds, signer=owner)
@@ -156,7 +160,7 @@ def register_prices(
         client.names.ensure({x for pair in prices for x in pair}, signer=owner) if prices else {}
     )
     return [
-        Price(_NO_CARD, names[model], names[meter], price, free=not price)
+        Price(NO_CARD, names[model], names[meter], price, free=not price)
         for (model, meter), price in prices.items()
     ]
 

@@ -88,7 +88,7 @@ DATABASE_LOCK_S: Final = 60.0
 DATABASE_THREADS: Final = 2
 # Each cached API key takes 2 kB, and each change searches them. A lookup takes half a millisecond.
 MAX_CACHED_KEYS: Final = 2_000
-# Anybody can send unknown API keys, so only so many are looked up at once.
+# The maximum number of concurrent lookups, because anybody can send unknown API keys.
 MAX_KEY_LOOKUPS: Final = 1_000
 # Requests per API key and minute for its balance, calls and receipts, which read the ledger.
 MAX_READS_PER_MINUTE: Final = 120

@@ -19,7 +19,7 @@ from tallystick.texts.text_files import read_json
 from tallystick_gateway import limits
 from tallystick_gateway.errors import ConfigurationError, NameTaken, NotFound
 from tallystick_gateway.settings import Name, Route
-from tallystick_gateway.store.database import Database
+from tallystick_gateway.store.database import Database, select_sealed
 from tallystick_gateway.store.schema import PROVIDERS
 
 Id = Annotated[str, Field(pattern="^[0-9a-f]{32}$")]
@@ -133,7 +133,9 @@ class Members:
 
     def all(self) -> list[Member]:
         """Returns the providers in the order in which they joined."""
-        rows = sorted(self._database.decrypted(PROVIDERS), key=lambda each: each[0]["position"])
+        rows = sorted(
+            self._database.decrypted(select_sealed(PROVIDERS)), key=lambda each: each[0]["position"]
+        )
         return [_member(row, content) for row, content in rows]
 
     def add(self, file: ProviderFile) -> None:

@@ -176,7 +176,7 @@ class Hold:
             else:
                 with suppress(JournalFull):  # it is charged all the same
                     self.record(used)
-                await self._grow_to(amount if amount <= self._most else int(self._most))
+                await self._grow_to(int(min(amount, self._most)))
                 capture = partial(
                     self._holds.client.holds.capture,
                     self.id,

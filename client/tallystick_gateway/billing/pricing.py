@@ -41,6 +41,7 @@ from tallystick import (
 from tallystick.environment import Environment
 from tallystick.prices.errors import UnpricedReason
 from tallystick.prices.meters import SAME_AS
+from tallystick.resources.price_lists import NO_CARD
 from tallystick_gateway import limits
 from tallystick_gateway.errors import ConfigurationError
 from tallystick_gateway.settings import FREE
@@ -61,7 +62,6 @@ _COSTLY_INPUT: Final = (
     Meter.INPUT_IMAGE,
 )
 _ANY: Final = NameId(bytes(16))
-_NO_CARD: Final = CardId(bytes(16))
 _CLOCK_MARGIN_NS: Final = int(limits.CLOCK_MARGIN_S) * 1_000_000_000
 
 # Prices per million tokens, in minor units, by model and meter.
@@ -348,7 +348,7 @@ class Quotes:
     async def _publish(self, lines: list[Price], replaced: list[CardId]) -> CardId:
         cards = self._client.cards
         rows = await cards.get(replaced) if replaced else []
-        old = next((row.card for row in rows if row and not row.superseded_from_ns), _NO_CARD)
+        old = next((row.card for row in rows if row and not row.superseded_from_ns), NO_CARD)
         return (await cards.publish(self._unit, lines, supersedes=old, signer=self._signer)).id
 
     def _card_lines(self) -> list[dict[RoutePrices, list[Price]]]:
@@ -358,7 +358,7 @@ class Quotes:
         for route in reversed({each.model: each for each in reversed(self._tables)}.values()):
             model = self._names[NameKind.MODEL, route.model]
             lines = [
-                Price(_NO_CARD, model, self._names[NameKind.METER, meter.label], price)
+                Price(NO_CARD, model, self._names[NameKind.METER, meter.label], price)
                 for meter, price in self._tables[route][route.model].items()
             ]
             size += len(lines)

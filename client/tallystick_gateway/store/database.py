@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
-from sqlalchemy import URL, Connection, Engine, Table, create_engine, make_url, select
+from sqlalchemy import URL, Connection, Engine, Select, Table, create_engine, make_url, select
 from sqlalchemy.dialects import postgresql, sqlite
 from sqlalchemy.exc import ArgumentError, DBAPIError, SQLAlchemyError
 
@@ -144,14 +144,12 @@ class Database:
             )
         return self._ciphers[check]
 
-    def decrypted(self, table: Table, *conditions: Any) -> list[tuple[Any, bytes]]:  # noqa: ANN401
-        """Returns the matching rows as mappings, each with its decrypted `sealed` column.
-
-        One statement reads the rows and the secret's check, so a rotation cannot come between them.
+    def decrypted(self, query: Select[Any], **values: object) -> list[tuple[Any, bytes]]:
+        """Runs a query from `select_sealed`. Returns its rows as mappings, each with its decrypted
+        `sealed` column.
         """
-        check = select(STATE.c.secret_check).scalar_subquery().label("secret_check")
         with self.connect() as connection:
-            rows = connection.execute(select(table, check).where(*conditions)).mappings().all()
+            rows = connection.execute(query, values).mappings().all()
         return [(row, self.cipher_for(row["secret_check"]).decrypt(row)) for row in rows]
 
     def bind(self, account: str) -> None:
@@ -170,8 +168,8 @@ class Database:
             change.connection.execute(STATE.update().values(account=account))
 
     def read_document(self, name: str) -> Any:  # noqa: ANN401 - any JSON
-        """Returns an encrypted JSON document, or None if there is none."""
-        found = self.decrypted(DOCUMENTS, DOCUMENTS.c.name == name)
+        """Returns a decrypted JSON document, or None if it does not exist."""
+        found = self.decrypted(select_sealed(DOCUMENTS).where(DOCUMENTS.c.name == name))
         return json.loads(found[0][1]) if found else None
 
     def write_document(self, name: str, content: object) -> None:
@@ -179,6 +177,11 @@ class Database:
             sealed = self.cipher(change).encrypt(json.dumps(content).encode(), {"name": name})
             change.connection.execute(DOCUMENTS.delete().where(DOCUMENTS.c.name == name))
             change.connection.execute(DOCUMENTS.insert().values(name=name, sealed=sealed))
+
+
+def select_sealed(table: Table) -> Select[Any]:
+    """Selects a table's rows with the secret's check, so that no rotation can come between them."""
+    return select(table, select(STATE.c.secret_check).scalar_subquery().label("secret_check"))
 
 
 def _configured_url(directory: Path) -> str | None:
