@@ -23,6 +23,7 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Annotated, Final, Literal, Self
 from urllib.parse import urlsplit
+from zoneinfo import ZoneInfo
 
 from pydantic import (
     AfterValidator,
@@ -83,6 +84,24 @@ def _percent(text: str) -> str:
     except InvalidArgument:
         raise ValueError('must be a percentage below 100, such as "2.5"') from None
     return text
+
+
+def _origin(text: str) -> str:
+    host = r"([a-z0-9.-]+|\[[0-9a-f:]+\])"
+    found = re.fullmatch(rf"(https?)://{host}(:[0-9]{{1,5}})?/?", text.lower())
+    if found is None:
+        raise ValueError("must be an address without a path, such as https://ai.example.com")
+    scheme, host, port = found.groups("")
+    is_default = (scheme, port) in {("http", ":80"), ("https", ":443")}  # browsers omit these
+    return f"{scheme}://{host}{'' if is_default else port}"
+
+
+def _zone(name: str) -> str:
+    try:
+        ZoneInfo(name)
+    except (KeyError, ValueError, OSError):
+        raise ValueError("must be a time zone such as Asia/Shanghai") from None
+    return name
 
 
 _Price = Annotated[str, BeforeValidator(_price)]
@@ -229,6 +248,23 @@ def inherited(route: Mapping[str, object], upstream: Mapping[str, object]) -> di
     return {name: value for name, value in route.items() if name not in skipped}
 
 
+class Console(Section):
+    """The web console, which the gateway serves at `/console`.
+
+    Attributes:
+        url: The gateway's public address, such as `https://ai.example.com`. Login links and
+            snippets use it, and the console answers for no other host. None for `listen`.
+        title: The name at the top of each page.
+        time_zone: The IANA zone that defines days and months on all pages.
+        notice: A line of text at the top of each page.
+    """
+
+    url: Annotated[str, AfterValidator(_origin)] | None = None
+    title: str = Field(default="Tallystick", min_length=1, max_length=60)
+    time_zone: Annotated[str, AfterValidator(_zone)] = "UTC"
+    notice: str = Field(default="", max_length=300)
+
+
 class Settings(Section):
     """All settings of a gateway.
 
@@ -257,6 +293,7 @@ class Settings(Section):
         commission: What providers that join must pay, in percent of what customers pay them.
         max_arrears: Routing to a provider stops while it owes more commission, in the unit.
         register_key: The file of a REGISTER key, with which the admin API adds customers.
+        console: The web console; None for no console.
     """
 
     directory: Path
@@ -282,6 +319,7 @@ class Settings(Section):
     commission: Annotated[_Price, AfterValidator(_percent)] | None = None
     max_arrears: _Price = "10"
     register_key: Path | None = None
+    console: Console | None = None
 
     @model_validator(mode="after")
     def _is_complete(self) -> Self:

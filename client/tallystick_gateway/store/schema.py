@@ -58,6 +58,8 @@ API_KEYS: Final = Table(
     Column("sealed", LargeBinary, nullable=False),
     Column("position", BigInteger, nullable=False),
     Column("revision", BigInteger, nullable=False, index=True),
+    Column("parent", Text, nullable=False, server_default="", index=True),
+    Column("label", Text, nullable=False, server_default=""),
 )
 CUSTOMERS: Final = Table(
     "customers",
@@ -94,6 +96,17 @@ LEASES: Final = Table(
     Column("count", BigInteger, nullable=False),
     Column("expires_at", BigInteger, nullable=False, index=True),
 )
+# The console's login links and sessions, by the SHA-256 of their secrets: see `logins.py`.
+LOGINS: Final = Table(
+    "logins",
+    METADATA,
+    Column("hash", Text, primary_key=True),
+    Column("is_link", Boolean, nullable=False),
+    Column("role", Text, nullable=False),
+    Column("subject", Text, nullable=False, index=True),
+    Column("created_at", BigInteger, nullable=False),
+    Column("expires_at", BigInteger, nullable=False, index=True),
+)
 
 
 def _create(connection: Connection) -> None:
@@ -101,8 +114,15 @@ def _create(connection: Connection) -> None:
     connection.execute(STATE.insert().values(schema_version=0, revision=0))
 
 
+def _add_console(connection: Connection) -> None:
+    for column in ("parent", "label"):
+        connection.exec_driver_sql(f"ALTER TABLE api_keys ADD {column} TEXT NOT NULL DEFAULT ''")
+    connection.exec_driver_sql("CREATE INDEX ix_api_keys_parent ON api_keys (parent)")
+    METADATA.create_all(connection)  # only the missing tables
+
+
 # A database of version N has had the first N of these. Append to change the schema.
-MIGRATIONS: Final[list[Callable[[Connection], None]]] = [_create]
+MIGRATIONS: Final[list[Callable[[Connection], None]]] = [_create, _add_console]
 
 
 def version_of(connection: Connection) -> int:
