@@ -16,6 +16,7 @@ from typing import Final
 
 from tallystick.client import Client
 from tallystick.errors import ConnectionFailed, InvalidArgument, NoLeader, Overloaded
+from tallystick.keys.signers import Signer
 from tallystick.limits import FOLLOW_INTERVAL_MS, MAX_PAGE_RECORDS
 from tallystick.reading.history import HistoryFilter
 from tallystick.statements.sqlite_projection import Projection
@@ -40,8 +41,15 @@ class Compared:
     differing: tuple[AccountId, ...]
 
 
-def catch_up(client: Client, projection: Projection, accounts: Sequence[AccountId]) -> None:
+def catch_up(
+    client: Client,
+    projection: Projection,
+    accounts: Sequence[AccountId],
+    signer: Signer | None = None,
+) -> None:
     """Applies the accounts' new history entries to the local cache of postings.
+
+    `signer` signs the reads, in place of the client's default.
 
     Raises:
         InvalidArgument: An account does not exist, or the key cannot read it.
@@ -49,15 +57,18 @@ def catch_up(client: Client, projection: Projection, accounts: Sequence[AccountI
     """
     unknown = [each for each in accounts if projection.followed(each) is None]
     if unknown:
-        for account, row in zip(unknown, client.accounts.get_many(unknown), strict=True):
+        rows = client.accounts.get_many(unknown, signer=signer)
+        for account, row in zip(unknown, rows, strict=True):
             if row is None:
                 raise _unreadable(account)
             projection.add(account, row.owner, row.unit)
     for account in accounts:
-        _follow(client, projection, account)
+        _follow(client, projection, account, signer)
 
 
-def _follow(client: Client, projection: Projection, account: AccountId) -> None:
+def _follow(
+    client: Client, projection: Projection, account: AccountId, signer: Signer | None
+) -> None:
     state = projection.followed(account)
     wanted = HistoryFilter(since_ns=0 if state is None else state.resume_ns)
     token = b""
@@ -69,6 +80,7 @@ def _follow(client: Client, projection: Projection, account: AccountId) -> None:
             page_size=MAX_PAGE_RECORDS,
             page_token=token,
             with_conts=True,
+            signer=signer,
         )
         # Only the last page shows how far the history is complete.
         reached = 0 if page.page_token else page.next_sequence
@@ -78,7 +90,12 @@ def _follow(client: Client, projection: Projection, account: AccountId) -> None:
             return
 
 
-def compare(client: Client, projection: Projection, accounts: Sequence[AccountId]) -> Compared:
+def compare(
+    client: Client,
+    projection: Projection,
+    accounts: Sequence[AccountId],
+    signer: Signer | None = None,
+) -> Compared:
     """Updates the local cache of postings, and finds accounts whose cached balances differ from the
     ledger's.
 
@@ -88,12 +105,12 @@ def compare(client: Client, projection: Projection, accounts: Sequence[AccountId
     Raises:
         TallystickError: See `catch_up`.
     """
-    log_time_ns = client.status(linearizable=True).log_time_ns
-    catch_up(client, projection, accounts)
+    log_time_ns = client.status(linearizable=True, signer=signer).log_time_ns
+    catch_up(client, projection, accounts, signer)
     before = [_state(projection, account) for account in accounts]
-    found = client.accounts.get_many(accounts)
+    found = client.accounts.get_many(accounts, signer=signer)
     rows = [_readable(account, row) for account, row in zip(accounts, found, strict=True)]
-    catch_up(client, projection, accounts)
+    catch_up(client, projection, accounts, signer)
     differing = tuple(
         account
         for account, row, (columns, resume_ns) in zip(accounts, rows, before, strict=True)
