@@ -1,14 +1,16 @@
 """The projection's tables of charges and their sums, and how a period is read from them.
 
-`charge` has a row for each record and counterparty. Three tables sum those rows:
+`charge` has a row for each record and counterparty. Five tables sum those rows:
 
     quarter            by quarter of an hour and model, for all customers together
     customer_quarter   by quarter of an hour and every dimension, ordered by customer
     month              by month and every dimension
+    customer_month     by month and customer, for all models and end users together
+    total              for all time
 
-Every UTC offset in use is a multiple of 15 minutes, so quarters add up to days in any zone. `month`
-covers only the time that belongs to the month in every zone. Whatever part of a period a table does
-not cover is read from `charge`, so any period is exact.
+Every UTC offset in use is a multiple of 15 minutes, so quarters add up to days in any zone. A
+month's rows cover only the time that belongs to the month in every zone. Whatever part of a period
+a table does not cover is read from the next finer one, or from `charge`, so any period is exact.
 
 SQLite cannot add 128-bit integers. A row therefore holds 32 bits of each value, and a larger value
 continues in rows with a larger `shift`. That is exact for 2^31 charges in one sum, beyond which a
@@ -42,7 +44,11 @@ _KEYS: Final = {
     "quarter": "account, start_ns, side, kind, model",
     "customer_quarter": "account, customer, start_ns, side, kind, counterparty, model, end_user",
     "month": "account, start_ns, side, kind, counterparty, model, customer, end_user",
+    "customer_month": "account, start_ns, side, kind, customer, counterparty",
+    "total": "account, start_ns, side, kind",
 }
+MONTHLY: Final = ("month", "customer_month")
+PRIMARY_KEY: Final = "sqlite_autoindex_charge_1"  # SQLite's name for that of `charge`
 TABLES: Final = ("charge", "sponsored", *_KEYS)
 SCHEMA: Final = f"""
 CREATE TABLE charge (
@@ -50,7 +56,11 @@ CREATE TABLE charge (
     first_value, shift, {VALUES}, PRIMARY KEY (account, sequence, line)
 ) WITHOUT ROWID;
 CREATE INDEX charge_by_time ON charge (account, start_ns);
-CREATE INDEX charge_by_customer ON charge (account, customer);
+CREATE INDEX charge_by_customer
+    ON charge (account, customer, sequence, side, kind, model, end_user);
+CREATE INDEX charge_by_end_user ON charge (account, end_user, sequence, side, kind, model);
+CREATE INDEX charge_by_model ON charge (account, model, sequence, side, kind);
+CREATE INDEX charge_by_kind ON charge (account, side, kind);
 CREATE INDEX charge_by_cited ON charge (account, cited) WHERE cited != 0;
 CREATE TABLE sponsored (
     account, grant_account, payer, sequence, PRIMARY KEY (account, grant_account, payer)
@@ -108,20 +118,20 @@ def meters_of(db: sqlite3.Connection, account: bytes) -> list[bytes]:
 
 
 def roll_up(db: sqlite3.Connection, account: bytes, from_ns: int) -> None:
-    """Adds an account's rows of `charge` from `from_ns` on to the three tables of sums."""
+    """Adds an account's rows of `charge` from `from_ns` on to the tables of sums."""
     quarter = f"start_ns / {QUARTER_NS} * {QUARTER_NS}"
     jobs = [(table, quarter, from_ns, LAST_NS) for table in ("quarter", "customer_quarter")]
+    jobs.append(("total", "0", from_ns, LAST_NS))
     for start, end in _months(db, account, from_ns, LAST_NS):
-        jobs.append(("month", f"0 + {start}", max(start, from_ns), end))
+        jobs += [(table, str(start), max(start, from_ns), end) for table in MONTHLY]
     for table, start_ns, since, until in jobs:
         key = f"{_KEYS[table]}, first_value, shift"
         own = key.replace("start_ns", start_ns)
         db.execute(
             f"INSERT INTO {table} SELECT {own}, sequence, {VALUES} "  # noqa: S608
-            "FROM charge INDEXED BY charge_by_time "
-            "WHERE account = ? AND start_ns >= ? AND start_ns < ? "
+            "FROM charge WHERE account = ? AND sequence >= ? AND sequence < ? "
             f"ON CONFLICT ({key}) DO UPDATE SET {_ADD}",
-            (account, since, until),
+            (account, next_sequence(db, account, since), next_sequence(db, account, until)),
         )
 
 
@@ -149,17 +159,28 @@ def _months(
 
 
 def cover(
-    db: sqlite3.Connection, table: str, account: bytes, from_ns: int, to_ns: int
+    db: sqlite3.Connection, tables: Sequence[str], account: bytes, from_ns: int, to_ns: int
 ) -> Iterator[tuple[str, int, int]]:
-    """Splits a period into ranges of `start_ns` in `table` and, for the rest, in `charge`."""
+    """Splits a period into ranges of `start_ns` in the first of `tables` that covers each part,
+    and in `charge` for the rest.
+    """
+    if next_charge_ns(db, account, from_ns) >= to_ns:
+        return
+    if not tables:
+        yield "charge", from_ns, to_ns
+        return
     if next_charge_ns(db, account, to_ns) == LAST_NS:
-        to_ns = LAST_NS  # the same rows, and a month so far can be read from `month`
-    spans = [(from_ns + -from_ns % QUARTER_NS, to_ns - to_ns % QUARTER_NS)]
-    if table == "month":
+        to_ns = LAST_NS  # the same rows, and a month so far can be read from its sums
+    table, *finer = tables
+    if table == "total":
+        spans = [(0, LAST_NS)]
+    elif table in MONTHLY:
         spans = list(_months(db, account, from_ns, to_ns))
+    else:
+        spans = [(from_ns + -from_ns % QUARTER_NS, to_ns - to_ns % QUARTER_NS)]
     for start, end in spans:
         if from_ns <= start < end <= to_ns:
-            yield "charge", from_ns, start
+            yield from cover(db, finer, account, from_ns, start)
             yield table, start, end
             from_ns = end
-    yield "charge", from_ns, to_ns
+    yield from cover(db, finer, account, from_ns, to_ns)

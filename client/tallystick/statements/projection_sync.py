@@ -16,7 +16,7 @@ from typing import Final
 
 from tallystick.client import Client
 from tallystick.errors import ConnectionFailed, InvalidArgument, NoLeader, Overloaded
-from tallystick.keys.signers import Signer
+from tallystick.keys.keyfile import Signer
 from tallystick.limits import FOLLOW_INTERVAL_MS, MAX_PAGE_RECORDS
 from tallystick.reading.history import HistoryFilter
 from tallystick.statements.sqlite_projection import Projection

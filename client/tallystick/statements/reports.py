@@ -8,20 +8,24 @@ A correction has the customer, model and end user of the charge that it cites, a
 it was booked. The queries only read the file, and check no key: the caller decides who sees what.
 """
 
+import heapq
 import sqlite3
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, replace
 from datetime import UTC, date, timedelta, tzinfo
 from enum import StrEnum
-from itertools import groupby, islice
+from itertools import groupby
 from operator import itemgetter
+from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from tallystick import limits
 from tallystick.errors import InvalidArgument
 from tallystick.statements import _sums
 from tallystick.statements._sums import EntryKind
-from tallystick.statements.invoice import Sum
+from tallystick.statements.csv_files import Reader
+from tallystick.statements.export_rows import Exported, Names
+from tallystick.statements.invoice import Sum, write_sums
 from tallystick.statements.posting import Side
 from tallystick.statements.sqlite_projection import Followed, Projection
 from tallystick.texts.timestamps import LAST_NS, in_zone, start_of
@@ -38,7 +42,10 @@ __all__ = [
     "charges",
     "check",
     "invoice_sums",
+    "largest",
+    "net_amounts",
     "sums",
+    "write_invoice_of",
 ]
 
 _BILLED: Final = (EntryKind.CHARGE, EntryKind.CORRECTION, EntryKind.USAGE)
@@ -54,6 +61,17 @@ class Dimension(StrEnum):
     END_USER = "end_user"
     COUNTERPARTY = "counterparty"
     KIND = "kind"
+
+
+# The field of `Selection` for each dimension whose values are IDs.
+_FILTERS: Final = {
+    Dimension.CUSTOMER: "customers",
+    Dimension.END_USER: "end_users",
+    Dimension.MODEL: "models",
+    Dimension.COUNTERPARTY: "counterparties",
+    Dimension.PROVIDER: "providers",
+}
+_INDEXED: Final = (Dimension.CUSTOMER, Dimension.END_USER, Dimension.MODEL, Dimension.KIND)
 
 
 @dataclass(frozen=True, slots=True)
@@ -138,10 +156,8 @@ def sums(
     Groups are in the order of their accounts, and then of their first records.
     """
     keys = [_column(each, selection) if each in by else "NULL" for each in list(Dimension)[1:]]
-    where, values = _conditions(selection)
     grouping = ", ".join([*(each for each in keys if each != "NULL"), "first_value", "shift"])
     columns = f"min(sequence), {', '.join(keys)}, first_value, shift, {_sums.SUMS}"
-    table = _table(selection, by)
     found: dict[Group, Sum] = {}
     with projection.snapshot() as db:
         for state in _tracked(projection, selection):
@@ -150,20 +166,92 @@ def sums(
                 db, state, selection, zone if Dimension.DAY in by else None
             ):
                 rows: list[tuple[Any, ...]] = []
-                for source, *span in _sums.cover(db, table, state.account, *period):
-                    index = "INDEXED BY charge_by_time" if source == "charge" else ""
-                    rows += db.execute(
-                        f"SELECT {columns} FROM {source} {index} "  # noqa: S608
-                        f"WHERE account = ? AND start_ns >= ? AND start_ns < ? AND {where} "
-                        f"GROUP BY {grouping}",
-                        (state.account, *span, *values),
-                    )
+                for source, values in _sources(db, state, selection, by, period):
+                    rows += db.execute(f"SELECT {columns} {source} GROUP BY {grouping}", values)
                 for row in sorted(rows, key=itemgetter(0)):
                     group = Group(state.unit, day, *row[1:7])
-                    if group not in found:
-                        found[group] = Sum()
-                    _sums.add_row(found[group], row[7:], meters)
+                    if (total := found.get(group)) is None:
+                        total = found[group] = Sum()
+                    _sums.add_row(total, row[7:], meters)
     return found
+
+
+def net_amounts(
+    projection: Projection, selection: Selection, by: Dimension
+) -> dict[tuple[UnitId, bytes], int]:
+    """Returns the amount charged minus refunds, by unit and by the IDs of one dimension.
+
+    For many groups, this is several times faster than `sums`.
+
+    Raises:
+        InvalidArgument: The dimension is DAY or KIND.
+    """
+    if by not in _FILTERS:
+        raise InvalidArgument(f"Invalid dimension: {by}. Expected one of {', '.join(_FILTERS)}.")
+    column, net = _column(by, selection), f"v{_sums.CHARGED} - v{_sums.GIVEN_BACK}"
+    found: dict[tuple[UnitId, bytes], int] = {}
+    with projection.snapshot() as db:
+        for state in _tracked(projection, selection):
+            period = _clamped(selection.from_ns), _clamped(selection.to_ns)
+            for source, values in _sources(db, state, selection, [by], period):
+                for each, shift, amount in db.execute(
+                    f"SELECT {column}, shift, sum({net}) {source} AND first_value = 0 "
+                    f"GROUP BY {column}, shift",
+                    values,
+                ):
+                    key = state.unit, each
+                    found[key] = found.get(key, 0) + (amount << shift)
+    return found
+
+
+def largest(
+    projection: Projection, selection: Selection, by: Dimension | Sequence[Dimension], limit: int
+) -> dict[Group, Sum]:
+    """Returns the sums of the `limit` IDs with the largest net amounts, largest first.
+
+    Of several dimensions, the first is ranked, and the others split its sums.
+
+    Raises:
+        InvalidArgument: The ranked dimension is DAY or KIND.
+    """
+    ranked, *others = [by] if isinstance(by, Dimension) else by
+    with projection.snapshot():
+        amounts = net_amounts(projection, selection, ranked)
+        top = heapq.nlargest(limit, amounts, key=amounts.__getitem__)
+        only: dict[str, Any] = {_FILTERS[ranked]: [each for _, each in top]}
+        found = sums(projection, replace(selection, **only), ranked, *others)
+    return {
+        group: total
+        for key in top
+        for group, total in found.items()
+        if (group.unit, getattr(group, ranked)) == key
+    }
+
+
+def write_invoice_of(
+    projection: Projection,
+    path: Path,
+    accounts: Sequence[Exported],
+    names: Names,
+    from_ns: int,
+    to_ns: int,
+    zone: tzinfo,
+    *,
+    reader: Reader = Reader.SPREADSHEET,
+) -> int:
+    """Writes the invoice CSV of the accounts' sales and purchases, and returns its row count.
+
+    The postings and usage of `accounts` are not read, and may be empty.
+    """
+    made = []
+    with projection.snapshot():
+        for of in accounts:
+            bought, sold = (
+                invoice_sums(projection, Selection([of.account], from_ns, to_ns, side), zone)
+                for side in Side
+            )
+            made.append((of, sold | bought))
+    return write_sums(path, made, names, zone, reader)
 
 
 def invoice_sums(
@@ -234,7 +322,9 @@ def check(projection: Projection, account: AccountId) -> Check:
 
 
 def _tracked(projection: Projection, selection: Selection) -> list[Followed]:
-    states = map(projection.followed, dict.fromkeys(selection.accounts))
+    payees = selection.providers if selection.side is Side.CREDIT else None
+    accounts = [each for each in selection.accounts if payees is None or each in payees]
+    states = map(projection.followed, dict.fromkeys(accounts))
     return [each for each in states if each is not None]
 
 
@@ -250,32 +340,51 @@ def _column(dimension: Dimension, selection: Selection) -> str:
 
 
 def _filters(selection: Selection) -> dict[Dimension, Collection[object]]:
-    filters: dict[Dimension, Collection[object] | None] = {
-        Dimension.CUSTOMER: selection.customers,
-        Dimension.PROVIDER: selection.providers,
-        Dimension.MODEL: selection.models,
-        Dimension.END_USER: selection.end_users,
-        Dimension.COUNTERPARTY: selection.counterparties,
-        Dimension.KIND: selection.kinds,
-    }
+    filters = {each: getattr(selection, name) for each, name in _FILTERS.items()}
+    filters[Dimension.KIND] = selection.kinds
+    if selection.side is Side.CREDIT:
+        del filters[Dimension.PROVIDER]  # `_tracked` applies it
     return {dimension: each for dimension, each in filters.items() if each is not None}
 
 
-def _conditions(selection: Selection) -> tuple[str, list[object]]:
+def _conditions(selection: Selection, but: Dimension | None = None) -> tuple[str, list[object]]:
     where = "side = ?"
     values: list[object] = [selection.side]
     for dimension, wanted in _filters(selection).items():
-        where += f" AND {_column(dimension, selection)} IN ({', '.join('?' * len(wanted))})"
-        values += wanted
+        if dimension is not but:
+            where += f" AND {_column(dimension, selection)} IN ({', '.join('?' * len(wanted))})"
+            values += wanted
     return where, values
 
 
-def _table(selection: Selection, by: Collection[Dimension]) -> str:
-    """Returns the table of sums that answers a query with the fewest rows."""
-    if selection.customers is not None:
-        return "customer_quarter"
+def _tables(selection: Selection, by: Collection[Dimension]) -> list[str]:
+    """Returns the tables of sums that can answer a query, the one with the fewest rows first."""
     needed = {_column(each, selection) for each in (*by, *_filters(selection))}
-    return "quarter" if needed <= {"account", "day", "kind", "model"} else "month"
+    needed -= {"account", "day", "kind"}
+    if needed <= {"model"}:
+        return ["quarter"] if needed else ["total", "quarter"]
+    tables = ["customer_month"] if needed <= {"customer", "counterparty"} else []
+    return tables or ["month"] if selection.customers is None else [*tables, "customer_quarter"]
+
+
+def _sources(
+    db: sqlite3.Connection,
+    state: Followed,
+    selection: Selection,
+    by: Collection[Dimension],
+    period: Sequence[int],
+) -> Iterator[tuple[str, list[object]]]:
+    """Yields the FROM and WHERE clauses that together read a period, with their parameters."""
+    where, values = _conditions(selection)
+    for table, start, end in _sums.cover(db, _tables(selection, by), state.account, *period):
+        index, bounds, span = "", "start_ns >= ? AND start_ns < ?", [start, end]
+        if table == "charge":
+            index, bounds = f"INDEXED BY {_sums.PRIMARY_KEY}", "sequence >= ? AND sequence < ?"
+            span = [_sums.next_sequence(db, state.account, each) for each in span]
+        elif table in _sums.MONTHLY:  # with the exact month, SQLite also uses the rest of the key
+            bounds, span = "start_ns = ?", [start]
+        clauses = f"FROM {table} {index} WHERE account = ? AND {bounds} AND {where}"
+        yield clauses, [state.account, *span, *values]
 
 
 def _periods(
@@ -298,30 +407,56 @@ def _read(
 ) -> list[Charge]:
     """Returns the newest selected charges among `numbers`, or those that cite a charge."""
     where, values = _conditions(selection)
-    index = "INDEXED BY charge_by_customer" if len(selection.customers or ()) == 1 else ""
-    if cited:
-        index, where = "INDEXED BY charge_by_cited", f"{where} AND cited != 0 AND cited = {cited:d}"
     found: list[Charge] = []
     with projection.snapshot() as db:
-        for state in _tracked(projection, selection):
+        states = _tracked(projection, selection)
+        matches = [set(_matches(db, each, selection, numbers, limit, cited)) for each in states]
+        # A page ends between records: a grant's account and its grantee's can share one.
+        newest = set(sorted(set().union(*matches), reverse=True)[:limit])
+        for state, own in zip(states, matches, strict=True):
             meters = _sums.meters_of(db, state.account)
-            first = _sums.next_sequence(db, state.account, _clamped(selection.from_ns))
-            end = _sums.next_sequence(db, state.account, _clamped(selection.to_ns))
-            bounds = max(first, _clamped(numbers.start)), min(end, _clamped(numbers.stop))
             rows = db.execute(
                 "SELECT sequence, start_ns, kind, customer, "  # noqa: S608 - constants
                 f"{_column(Dimension.PROVIDER, selection)}, model, end_user, cited, "
-                f"first_value, shift, {_sums.VALUES} FROM charge {index} "
-                "WHERE account = ? AND sequence >= ? AND sequence < ? "
+                f"first_value, shift, {_sums.VALUES} FROM charge INDEXED BY {_sums.PRIMARY_KEY} "
+                f"WHERE account = ? AND sequence IN ({', '.join(map(str, own & newest))}) "
                 f"AND {where} ORDER BY sequence DESC, line DESC",
-                (state.account, *bounds, *values),
+                (state.account, *values),
             )
-            for _, lines in islice(groupby(rows, itemgetter(0)), limit):
+            for _, lines in groupby(rows, itemgetter(0)):
                 found.append(_charge_of(list(lines), state.unit, meters))
-            rows.close()
-    # A page ends between records: a grant's account and its grantee's can share one.
-    newest = set(sorted({each.sequence for each in found}, reverse=True)[:limit])
-    return sorted((each for each in found if each.sequence in newest), key=lambda c: -c.sequence)
+    return sorted(found, key=lambda each: -each.sequence)
+
+
+def _matches(
+    db: sqlite3.Connection,
+    state: Followed,
+    selection: Selection,
+    numbers: range,
+    limit: int | None,
+    cited: int,
+) -> Iterator[int]:
+    """Yields sequence numbers of an account's selected charges, including the newest `limit`.
+
+    Each value of the most selective filter is one range of an index, in order of sequence.
+    """
+    filters = _filters(selection)
+    dimension = next(each for each in _INDEXED if each in filters)
+    column, wanted = dimension.value, filters[dimension]
+    where, values = _conditions(selection, but=None if cited else dimension)
+    if cited:
+        column, wanted, where = "cited", [cited], f"{where} AND cited != 0"
+    first = _sums.next_sequence(db, state.account, _clamped(selection.from_ns))
+    end = _sums.next_sequence(db, state.account, _clamped(selection.to_ns))
+    bounds = max(first, _clamped(numbers.start)), min(end, _clamped(numbers.stop))
+    query = (
+        f"SELECT DISTINCT sequence FROM charge INDEXED BY charge_by_{column} "  # noqa: S608
+        f"WHERE account = ? AND {column} = ? AND sequence >= ? AND sequence < ? AND {where} "
+        "ORDER BY sequence DESC LIMIT ?"
+    )
+    for each in wanted:
+        for (sequence,) in db.execute(query, (state.account, each, *bounds, *values, limit or -1)):
+            yield sequence
 
 
 def _charge_of(rows: list[tuple[Any, ...]], unit: UnitId, meters: list[bytes]) -> Charge:

@@ -9,7 +9,7 @@ A statement reads only the last daily balance before its period, and the posting
 
 Amounts (u128) and signed quantities do not fit SQLite's integers, so they are stored as 16
 big-endian bytes and summed in Python. Times and sequence numbers above 2^63 (the year 2262) are
-rejected. A file with schema 4 is migrated, and an older one is rebuilt.
+rejected. A file with schema 4 is migrated, and any other old one is rebuilt.
 
 The file is in WAL mode, so readers and the writer never wait for each other.
 """
@@ -42,7 +42,7 @@ from tallystick_ledger.ids import (
 from tallystick_ledger.limits import MAX_AMOUNT
 
 DAY_NS: Final = 86_400 * 1_000_000_000
-_SCHEMA_VERSION: Final = 5
+_SCHEMA_VERSION: Final = 6
 _MIGRATED_VERSION: Final = 4  # the schema of releases 0.2.0 and 0.3.0
 _MAX_INTEGER: Final = 2**63 - 1
 _BUSY_S: Final = 120  # long enough for another process to migrate a large file
@@ -87,7 +87,7 @@ CREATE TABLE usage (
 ) WITHOUT ROWID;
 CREATE INDEX posting_without_counterparty ON posting (account, origin) WHERE counterparty = x'';
 """
-# What version 5 adds. An origin whose `side` is empty has only the added columns.
+# What was added since version 4. An origin whose `side` is empty has only the added columns.
 _ADDITIONS: Final = f"""
 ALTER TABLE account ADD COLUMN meters BLOB NOT NULL DEFAULT x'';
 ALTER TABLE account ADD COLUMN checked_ns INTEGER NOT NULL DEFAULT 0;
@@ -235,7 +235,7 @@ class Projection:
                     self.postings(*everything), self.usages(*everything)
                 )
             self._db.execute("UPDATE meta SET version = ?", (_SCHEMA_VERSION,))
-        elif version < _MIGRATED_VERSION:
+        elif version < _SCHEMA_VERSION:
             self._run("".join(f"DROP TABLE IF EXISTS {each};" for each in (*_TABLES, "counted")))
             self._run(_SCHEMA + _ADDITIONS)
             self._db.execute("INSERT INTO meta VALUES (?, ?)", (_SCHEMA_VERSION, self._ledger_id))

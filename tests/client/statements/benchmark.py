@@ -24,26 +24,32 @@ CUSTOMERS = [an_id(number) for number in range(10_000)]
 MODELS = [an_id(20_000 + number) for number in range(8)]
 TAG = an_id(30_000)
 PAGE_CHARGES = 500
+LARGE_SHARE = 0.3
 
 
-def pages(account, count):
-    """Yields pages of calls. It patches one encoded call, which is faster than encoding each."""
-    rng, template = Random(1), Calls(account)
+def pages(account, count, customers=CUSTOMERS, models=MODELS, *, turn=0, turns=1):
+    """Yields pages of calls. It patches one encoded call, which is faster than encoding each.
+
+    Several accounts take `turns`, so that no two records have the same sequence number.
+    """
+    rng, template = Random(turn), Calls(account)
     template.charge(1, CUSTOMERS[0], 300_000, MODELS[0], TAG)
     reserve, capture = template.entries
-    start, end = month_of(time.time_ns())
+    end = time.time_ns()
+    start = month_of(end)[0]
     for first in range(0, count, PAGE_CHARGES):
         page = []
-        for number in range(first, first + PAGE_CHARGES):
-            payer, model, hold = rng.choice(CUSTOMERS), rng.choice(MODELS), rng.randbytes(16)
+        for number in range(first, min(first + PAGE_CHARGES, count)):
+            payer = customers[0] if rng.random() < LARGE_SHARE else rng.choice(customers)
+            model, hold, place = rng.choice(models), rng.randbytes(16), number * turns + turn
             at_ns = start + (end - start) // count * number
             data = reserve.data.replace(CUSTOMERS[0], payer)
             conts = reserve.conts.replace(MODELS[0], model).replace(TAG, payer[::-1])
-            own = {"sequence": 6 * number + 1, "timestamp_ns": at_ns}
+            own = {"sequence": 2 * place + 1, "timestamp_ns": at_ns}
             page.append(replace(reserve, data=data, conts=conts, made=hold, **own))
             effects = tuple(replace(e, debit_account=payer, origin=hold) for e in capture.effects)
             data = capture.data.replace(reserve.made, hold)
-            own = {"sequence": 6 * number + 5, "timestamp_ns": at_ns + 1}
+            own = {"sequence": 2 * place + 2, "timestamp_ns": at_ns + 1}
             page.append(replace(capture, data=data, effects=effects, **own))
         yield page
 

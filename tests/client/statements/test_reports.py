@@ -124,7 +124,9 @@ def test_days_add_up_to_the_month(november, name):
     for selection, by in (
         (everybody, ()),
         (everybody, (Dimension.END_USER,)),
+        (everybody, (Dimension.CUSTOMER,)),
         (replace(everybody, customers=[ACME, BETA]), ()),
+        (replace(everybody, customers=[ACME, BETA]), (Dimension.MODEL,)),
     ):
         days = Counter()
         for group, each in reports.sums(november, selection, Dimension.DAY, *by, zone=zone).items():
@@ -186,12 +188,53 @@ def test_pages_list_each_selected_charge_once(november):
         reports.charges(november, SALES, limit=0)
 
 
+@pytest.mark.parametrize("by", [Dimension.CUSTOMER, Dimension.MODEL, Dimension.END_USER])
+def test_the_largest_net_amount_is_ranked_first(by):
+    calls = Calls()
+    refunded = calls.charge(NOON, ACME, 2**70 + 5, SMALL, KEY)
+    calls.charge(NOON + 10, BETA, 2**70, LARGE, OTHER_KEY)
+    calls.refund(NOON + 20, ACME, 6, refunded)
+    with booked(calls) as projection:
+        second, first = reports.sums(projection, SALES, by).items()
+        assert reports.largest(projection, SALES, by, 1) == dict([first])
+        assert list(reports.largest(projection, SALES, by, 5).items()) == [first, second]
+        assert sorted(reports.net_amounts(projection, SALES, by).values()) == [2**70 - 1, 2**70]
+        with pytest.raises(InvalidArgument, match="Invalid dimension: day"):
+            reports.largest(projection, SALES, Dimension.DAY, 1)
+
+
+@pytest.mark.parametrize(
+    "wanted",
+    [
+        {"customers": [ACME, KEY]},
+        {"end_users": [KEY]},
+        {"models": [SMALL]},
+        {"models": [KEY]},
+        {"kinds": [EntryKind.CORRECTION]},
+        {"side": Side.DEBIT},
+        {"providers": [ACME]},
+        {"to_ns": NOON + 1},
+    ],
+)
+def test_a_page_does_not_scan_the_charges_that_it_skips(wanted):
+    calls, steps = Calls(), []
+    calls.charge(NOON, ACME, 1, SMALL, KEY)
+    for number in range(1, 500):
+        calls.charge(NOON + 10 * number, BETA, 1, LARGE, OTHER_KEY)
+    with booked(calls) as projection:
+        selection = replace(SALES, **wanted)
+        expected = total(projection, selection).charges
+        projection._db.set_progress_handler(lambda: steps.append(1), 1)
+        assert len(reports.charges(projection, selection)) == expected
+        assert len(steps) < 500
+
+
 def test_the_check_fails_until_compared_and_for_changed_sums():
     with booked(november_calls(1)) as projection:
         assert reports.check(projection, SHOP) == Check(agrees=False, log_time_ns=0)
         projection.note_check(SHOP, 5, agrees=True)
         assert reports.check(projection, SHOP).agrees
-        projection._db.execute("UPDATE quarter SET v1 = v1 + 1")
+        projection._db.execute("UPDATE total SET v1 = v1 + 1")
         assert not reports.check(projection, SHOP).agrees
 
 
@@ -236,7 +279,7 @@ def write_released(path, projection):
     rows = projection.rows()
     widths = {"account": 6, "day": 3, "origin": 6, "posting": 22, "usage": 11}
     with closing(sqlite3.connect(path)) as db, db:
-        db.executescript(sqlite_projection._SCHEMA)  # version 5 only adds to it
+        db.executescript(sqlite_projection._SCHEMA)  # later versions only add to it
         db.execute("CREATE TABLE counted (account, hold, lines, is_over)")
         for table, *row in rows:
             if table == "meta":

@@ -3,7 +3,6 @@
 import csv
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
-from datetime import date
 from enum import StrEnum
 from pathlib import Path
 from typing import Annotated, Final
@@ -32,10 +31,9 @@ from tallystick.cli.support.session import Session
 from tallystick.errors import ConfigurationError, InvalidArgument
 from tallystick.reading.price_comparison import SOLD_AS, RegisteredName, providers_of
 from tallystick.statements import finops_focus_export
-from tallystick.statements.invoice import Sum, write_sums
-from tallystick.statements.posting import Posting, Side
+from tallystick.statements.posting import Posting
 from tallystick.statements.projection_sync import compare
-from tallystick.statements.reports import Selection, invoice_sums
+from tallystick.statements.reports import write_invoice_of
 from tallystick.statements.sqlite_projection import Projection
 from tallystick.statements.table import (
     Exported,
@@ -176,8 +174,9 @@ class _Job:
                 usage = write_usage_csv(paths[1], exported, names, zone=zone, reader=reader)
                 return count, usage
             if kind is Format.INVOICE:
-                made = [(of, self._sums(of.account)) for of in exported]
-                return write_sums(paths[0], made, names, zone, reader), 0
+                when = self.period.from_ns, self.period.to_ns, zone
+                count = write_invoice_of(self.kept, paths[0], exported, names, *when, reader=reader)
+                return count, 0
             owner_name = self.opened.book.principal_name
             count = finops_focus_export.write_focus(
                 paths[0],
@@ -192,13 +191,6 @@ class _Job:
                 reader=reader,
             )
             return count, 0
-
-    def _sums(self, account: AccountId) -> dict[tuple[date, Side, bytes, bytes], Sum]:
-        bounds, zone = (self.period.from_ns, self.period.to_ns), self.period.zone
-        bought, sold = (
-            invoice_sums(self.kept, Selection([account], *bounds, side), zone) for side in Side
-        )
-        return sold | bought
 
     def _exported(self) -> Iterator[Exported]:
         return exported_of(self.opened, self.kept, self.accounts, self.period)
