@@ -219,6 +219,8 @@ def copy_key(keys: ApiKeys, name: str, original: str, restrictions: Restrictions
     key = keys.get(original)
     if key.revoked_at:
         raise ConfigurationError(f"The API key {original} is revoked.")
+    if key.parent:  # the copy would outlive the parent
+        raise ConfigurationError(f"{original} is a child key.", advice="Use its parent.")
     own = {each: getattr(key, each) for each in Restrictions.model_fields}
     own |= restrictions.model_dump(exclude_unset=True)
     return keys.make(name, keys.payer_of(original), Restrictions(**own), key.discount)
@@ -255,7 +257,7 @@ def mandated_payer(
 def revoke_key(keys: ApiKeys, name: str) -> tuple[ApiKey, Signer | None]:
     """Revokes an API key. Returns it, and its SPEND key if that should now be revoked too."""
     key = keys.revoke(name)
-    return key, None if keys.is_spend_key_used(key) else keys.signer(key)
+    return key, None if key.parent or keys.is_spend_key_used(key) else keys.signer(key)
 
 
 def set_discount(

@@ -4,6 +4,9 @@ An API key is 32 random bytes behind a prefix. Only its SHA-256 is stored; with 
 needs no salt. Each key also says what authorizes its holds: an encrypted SPEND key of the customer,
 or mandates, for which the providers' own keys are enough.
 
+A customer can create child keys. A child pays like its parent, and has a copy of its restrictions
+and discount. Each change to the parent reaches its children in the same transaction.
+
 Earlier releases kept them in `api-keys.json` and `spend-keys/`. Those files are moved into the
 database when it is opened.
 """
@@ -22,11 +25,20 @@ from typing import Annotated, Any, Final
 from pydantic import Field
 from sqlalchemy import ColumnElement, bindparam, select
 
-from tallystick import AccountId, MandateId, PrincipalId, Signer, SigningKey, read_key_file
+from tallystick import (
+    AccountId,
+    InvalidArgument,
+    MandateId,
+    PrincipalId,
+    Signer,
+    SigningKey,
+    read_key_file,
+)
 from tallystick.environment import MACHINE
 from tallystick.texts.address_book import require_name
 from tallystick.texts.settings_files import Section
 from tallystick.texts.text_files import locked, read_json, read_text, write_text
+from tallystick_gateway import limits
 from tallystick_gateway.billing.payer import Payer
 from tallystick_gateway.directory import is_in_use
 from tallystick_gateway.errors import ConfigurationError, NameTaken, NotFound
@@ -77,6 +89,8 @@ class ApiKey:
         providers: The providers that may serve it; empty for all.
         regions: The regions in which it may be served; empty for all.
         rate_limit: Its calls per minute, over all workers; 0 for no limit.
+        parent: The tag of its parent; empty unless it is a child key.
+        label: What the customer calls a child key.
     """
 
     name: str
@@ -95,6 +109,13 @@ class ApiKey:
     providers: tuple[str, ...] = ()
     regions: tuple[str, ...] = ()
     rate_limit: int = 0
+    parent: str = ""
+    label: str = ""
+
+    @property
+    def family(self) -> str:
+        """The tag under which a key and its children share their rate limits."""
+        return self.parent or self.tag
 
     @property
     def is_valid(self) -> bool:
@@ -158,6 +179,36 @@ class ApiKeys:
             self._insert(change, [(key, payer.signer)])
         return secret
 
+    def make_child(self, parent: ApiKey, label: str) -> str:
+        """Creates a child key with a random name, and returns its secret.
+
+        Raises:
+            InvalidArgument: The label is invalid, or the parent is a child key or has too many.
+            NameTaken: A child that is not revoked has this label.
+            NotFound: The parent has expired, or was revoked or rotated.
+        """
+        label, secret = " ".join(label.split()), _new_secret()
+        if not (label.isprintable() and 0 < len(label) <= limits.MAX_LABEL_CHARACTERS):
+            raise InvalidArgument(
+                f"Invalid label. Expected 1 to {limits.MAX_LABEL_CHARACTERS} printable characters."
+            )
+        with self.database.change() as change:  # so that the parent cannot change meanwhile
+            found = self.find_by_hash(parent.hash)
+            if found is None or not found[0].is_valid:
+                raise NotFound(f"The API key {parent.name} is no longer valid.")
+            parent, payer = found
+            if parent.parent:
+                raise InvalidArgument("A child key cannot create keys.", advice="Use its parent.")
+            _require_room(self.children(parent), label)
+            name = f"key-{MACHINE.random_bytes(_TAG_BYTES).hex()}"
+            child = replace(parent, name=name, hash=hash_of(secret), made_at=int(time.time()))
+            self._insert(change, [(replace(child, parent=parent.tag, label=label), payer.signer)])
+        return secret
+
+    def children(self, parent: ApiKey) -> list[ApiKey]:
+        """Returns a key's children, including revoked ones, in order of creation."""
+        return self._select(API_KEYS.c.parent == parent.tag)
+
     def require_free(self, name: str) -> None:
         """Checks that a name can be used for a new API key.
 
@@ -169,7 +220,8 @@ class ApiKeys:
             raise _taken(name)
 
     def rotate(self, name: str) -> str:
-        """Replaces an API key's secret and returns the new secret. All else stays the same.
+        """Replaces an API key's secret and returns the new secret. Its children are revoked,
+        because a thief of the old secret could have created them. All else stays the same.
 
         Raises:
             ConfigurationError: There is no such key, or it is revoked.
@@ -185,10 +237,11 @@ class ApiKeys:
             key = replace(key, hash=hash_of(secret))
             sealed = self.database.cipher(change).encrypt(seed, asdict(key))
             _update(change, name, hash=key.hash, sealed=sealed)
+            _update_children(change, key, revoked_at=int(time.time()))
         return secret
 
     def revoke(self, name: str) -> ApiKey:
-        """Revokes an API key. Calls that are already running are allowed to finish.
+        """Revokes an API key and its children. Running calls are allowed to finish.
 
         Raises:
             ConfigurationError: There is no such key.
@@ -276,9 +329,15 @@ class ApiKeys:
         return _key_of(row), seed
 
     def _alter(self, name: str, **values: object) -> ApiKey:
-        self.get(name)
         with self.database.change() as change:
+            key = self.get(name)
+            if key.parent and "revoked_at" not in values:
+                raise ConfigurationError(
+                    f"{name} is a child key, which has its parent's restrictions and discount.",
+                    advice="Change the parent.",
+                )
             _update(change, name, **values)
+            _update_children(change, key, **values)
         return self.get(name)
 
     def _insert(self, change: Change, keys: Iterable[tuple[ApiKey, Signer | None]]) -> None:
@@ -370,6 +429,26 @@ def _taken(name: str) -> NameTaken:
 def _update(change: Change, name: str, /, **values: object) -> None:
     update = API_KEYS.update().where(API_KEYS.c.name == name)
     change.connection.execute(update.values(revision=change.revision, **values))
+
+
+def _update_children(change: Change, parent: ApiKey, /, **values: object) -> None:
+    update = API_KEYS.update().where(API_KEYS.c.parent == parent.tag, API_KEYS.c.revoked_at == 0)
+    change.connection.execute(update.values(revision=change.revision, **values))
+
+
+def _require_room(children: list[ApiKey], label: str) -> None:
+    labels = [each.label for each in children if not each.revoked_at]
+    if label in labels:
+        raise NameTaken(f"A key with the label {label} already exists.")
+    if len(labels) >= limits.MAX_CHILD_KEYS:
+        raise InvalidArgument(
+            f"An API key can have at most {limits.MAX_CHILD_KEYS} child keys.", advice="Revoke one."
+        )
+    if len(children) >= limits.MAX_CHILD_KEYS_EVER:
+        raise InvalidArgument(
+            f"An API key can create at most {limits.MAX_CHILD_KEYS_EVER:,} child keys.",
+            advice="Ask the seller for a new API key.",
+        )
 
 
 def _key_of(row: Any) -> ApiKey:  # noqa: ANN401 - a mapping of columns

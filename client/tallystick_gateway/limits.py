@@ -90,6 +90,10 @@ DATABASE_THREADS: Final = 2
 MAX_CACHED_KEYS: Final = 2_000
 # The maximum number of concurrent lookups, because anybody can send unknown API keys.
 MAX_KEY_LOOKUPS: Final = 1_000
+# The child keys of one API key, without and with revoked ones. Any customer can create them.
+MAX_CHILD_KEYS: Final = 100
+MAX_CHILD_KEYS_EVER: Final = 1_000
+MAX_LABEL_CHARACTERS: Final = 64
 # Requests per API key and minute for its balance, calls and receipts, which read the ledger.
 MAX_READS_PER_MINUTE: Final = 120
 # Records that one page of calls searches, and how many are read at a time.

@@ -267,7 +267,7 @@ class Service:
         """Returns an upper bound on a prompt's token count, and an estimate of the count."""
         if tokenizer is None:
             return request.prompt_bound(), request.prompt_estimate()
-        async with self._encoding.setdefault(caller.name, asyncio.Lock()):  # one thread per caller
+        async with self._encoding.setdefault(caller.family, asyncio.Lock()):  # one thread each
             return await size_prompt(request, tokenizer)
 
     async def _hold(self, plan: Plan, prompt_tokens: int) -> Hold:

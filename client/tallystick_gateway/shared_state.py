@@ -108,7 +108,7 @@ class SharedState:
 
     async def rate_limit_wait_s(self, key: ApiKey) -> float:
         """Counts a call of a key with a rate limit. Returns 0, or how long the key must wait."""
-        count, until = await self.run(partial(self._count, f"calls {key.tag}", _MINUTE_S))
+        count, until = await self.run(partial(self._count, f"calls {key.family}", _MINUTE_S))
         return 0 if count <= key.rate_limit else max(1, until - time.time())
 
     async def upstream_of(self, conversation: str) -> str | None:

@@ -105,10 +105,13 @@ def new_key(
 @app.command()
 def rotate(name: _Name, directory: Directory = DIRECTORY, as_json: JsonOption = False) -> None:
     """Replace an API key's secret, so that the old secret stops working. The key keeps its limit
-    and discount.
+    and discount. Its child keys are revoked.
     """
-    secret = keys_in(directory).rotate(name)
-    Report({"name": name, "api_key": secret}, KEEP_IT, [("API key", secret)]).print(as_json=as_json)
+    api_keys = keys_in(directory)
+    children = sum(not each.revoked_at for each in api_keys.children(api_keys.get(name)))
+    secret = api_keys.rotate(name)
+    text = f"Revoked its {counted(children, 'child key')}. {KEEP_IT}" if children else KEEP_IT
+    Report({"name": name, "api_key": secret}, text, [("API key", secret)]).print(as_json=as_json)
 
 
 @app.command()
@@ -133,11 +136,12 @@ def restrict(
 def keys(directory: Directory = DIRECTORY, as_json: JsonOption = False) -> None:
     """List the API keys."""
     found, name_of = keys_in(directory).all(), _account_names(directory)
+    parents = {each.tag: f"parent {each.name}" for each in found}
     rows = [
         (
             each.name,
             name_of(AccountId(bytes.fromhex(each.account))),
-            "SPEND key" if each.spend_key else "mandate",
+            parents.get(each.parent, "SPEND key" if each.spend_key else "mandate"),
             f"{format_amount(each.discount, '', 2)} %" if each.discount else "-",
             moment(each.made_at * NS_PER_S),
             moment(each.revoked_at * NS_PER_S) if each.revoked_at else "-",
@@ -208,8 +212,8 @@ def discount(
 
 @app.command()
 def revoke(options: Options, name: _Name, directory: Directory = DIRECTORY) -> None:
-    """Revoke an API key and the SPEND key that pays for its calls. The API key stops working within
-    a second.
+    """Revoke an API key, its child keys, and the SPEND key that pays for its calls. The API keys
+    stop working within a second.
     """
     _, spender = administration.revoke_key(keys_in(directory), name)
     if spender is not None:

@@ -152,7 +152,7 @@ class Application:
         caller = await self._authenticate(exchange.headers)
         if self._service.monitor.is_overloaded:
             raise refusals.overloaded()
-        with self._slots.slot(caller.name), exchange.keep_open():
+        with self._slots.slot(caller.family), exchange.keep_open():
             plan = await self._parse(exchange, _CALLS[exchange.scope["path"]], caller)
             # In a task of its own, the call is settled even if the web server cancels this one.
             task = asyncio.create_task(self._serve(exchange, plan))
@@ -174,8 +174,8 @@ class Application:
         if caller.payer is None:
             size, limit = min(size, settings.max_x402_body_bytes), _X402_JSON_LIMITS
         body = await exchange.body(size)
-        await self._parsing.wait(caller.name)
-        with self._parsing.spend(caller.name):
+        await self._parsing.wait(caller.family)
+        with self._parsing.spend(caller.family):
             if x402 is not None and _PAYMENT in exchange.headers:
                 payment = x402.parse(exchange.headers[_PAYMENT])
                 terms = payment.reserve.terms
@@ -187,7 +187,7 @@ class Application:
     async def _serve(self, exchange: Exchange, plan: Plan) -> None:
         """Tries upstreams until one serves the call, or no other may be tried."""
         caller = plan.caller
-        offender = caller.name if caller.payment is None else caller.payment.principal
+        offender = caller.family if caller.payment is None else caller.payment.principal
         if wait_s := self._abandoned.wait_s(offender):
             message = "Too many of your calls were abandoned before any output. Raise the timeout."
             raise refusals.rate_limited(message, wait_s, "too_many_abandoned")
@@ -215,10 +215,10 @@ class Application:
         caller = await self._authenticate(exchange.headers)
         if caller.payer is None:
             raise refusals.unauthorized()
-        if wait_s := self._reads.wait_s(caller.name):
+        if wait_s := self._reads.wait_s(caller.family):
             raise refusals.rate_limited("Too many requests for balances and calls.", wait_s)
-        self._reads.add(caller.name)
-        with self._slots.slot(caller.name), exchange.keep_open():
+        self._reads.add(caller.family)
+        with self._slots.slot(caller.family), exchange.keep_open():
             await customer.handle(self._service, exchange, caller.payer)
 
     async def _count_tokens(self, exchange: Exchange) -> None:
@@ -228,10 +228,10 @@ class Application:
         caller = await self._authenticate(exchange.headers)
         if caller.payer is None:
             raise refusals.unauthorized()
-        if wait_s := self._counts.wait_s(caller.name):
+        if wait_s := self._counts.wait_s(caller.family):
             raise refusals.rate_limited("Too many requests to count tokens.", wait_s)
-        self._counts.add(caller.name)
-        with self._slots.slot(caller.name), exchange.keep_open():
+        self._counts.add(caller.family)
+        with self._slots.slot(caller.family), exchange.keep_open():
             plan = await self._parse(exchange, MESSAGES, caller)
             if len(plan.candidates) > 1 or plan.preferences.max_prices:
                 await self._service.rank(plan)
@@ -264,10 +264,10 @@ class Application:
     async def _models(self, exchange: Exchange) -> None:
         caller = await self._authenticate(exchange.headers)
         name = exchange.scope["path"].removeprefix(_MODELS).removeprefix("/")
-        with self._slots.slot(caller.name):
-            await self._parsing.wait(caller.name)
+        with self._slots.slot(caller.family):
+            await self._parsing.wait(caller.family)
             models = await status.models(self._service, self._upstreams, caller, name)
-            with self._parsing.spend(caller.name):
+            with self._parsing.spend(caller.family):
                 body = dumps(status.model_list(self._service, models, is_single=bool(name)))
         await exchange.responder.json(200, body)
 

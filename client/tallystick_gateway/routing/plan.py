@@ -31,7 +31,7 @@ class Caller:
     """The sender of a request to the gateway.
 
     Attributes:
-        name: The API key's name. All x402 callers share the empty name, and so one set of limits.
+        name: The API key's name; empty for x402.
         principal: Whose prices apply; `ANONYMOUS` for those of the published rate card.
         payer: Who pays for the API key; None for x402.
         key: The API key; None for x402.
@@ -43,6 +43,11 @@ class Caller:
     payer: Payer | None = None
     key: ApiKey | None = None
     payment: X402Payment | None = None
+
+    @property
+    def family(self) -> str:
+        """Whose limits apply. A key shares them with its children, and so do all x402 callers."""
+        return "" if self.key is None else self.key.family
 
     @property
     def customer(self) -> PrincipalId:
