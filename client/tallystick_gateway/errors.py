@@ -5,6 +5,12 @@ TallystickError
 │   ├── NotFound             there is no such API key or provider
 │   └── NameTaken            there is one already
 ├── DatabaseUnavailable      the database does not answer
+├── CreditPending            an outside payment is recorded, and will be credited later
+│   └── FloatExhausted       the float is empty, or has reached its daily limit
+├── CreditConflict           the payment is recorded with another account or amount
+├── CreditFailed             the account cannot receive the payment
+├── CodeRefused              a redemption code is of no use
+│   └── CodeNotFound, CodeUsed, CodeExpired
 ├── JournalFull              the journal cannot be written
 ├── FundsBusy                the customer's other calls hold the money
 ├── Throttled                a signer has used up its own quota on the ledger
@@ -23,8 +29,16 @@ from tallystick import ConfigurationError, TallystickError
 
 __all__ = [
     "ApiError",
+    "CodeExpired",
+    "CodeNotFound",
+    "CodeRefused",
+    "CodeUsed",
     "ConfigurationError",
+    "CreditConflict",
+    "CreditFailed",
+    "CreditPending",
     "DatabaseUnavailable",
+    "FloatExhausted",
     "FundsBusy",
     "JournalFull",
     "NameTaken",
@@ -54,6 +68,56 @@ class DatabaseUnavailable(TallystickError):  # noqa: N818 - as above
 
     code = "DATABASE_UNAVAILABLE"
     retryable = True
+
+
+class CreditPending(TallystickError):  # noqa: N818 - as above
+    """An outside payment is recorded, but its transfer is not known to be committed."""
+
+    code = "CREDIT_PENDING"
+    retryable = True
+    default_advice = "A running console completes it. It is also safe to repeat the request."
+
+
+class FloatExhausted(CreditPending):
+    """A payment stays pending because the float is empty, or has reached its daily limit."""
+
+    code = "FLOAT_EXHAUSTED"
+
+
+class CreditConflict(TallystickError):  # noqa: N818 - as above
+    """An outside payment is already recorded with another account or amount."""
+
+    code = "CREDIT_CONFLICT"
+    default_advice = "Check the payment's id. Each payment needs its own."
+
+
+class CreditFailed(TallystickError):  # noqa: N818 - as above
+    """The account does not exist, is closed or has another unit. Nothing was transferred."""
+
+    code = "CREDIT_FAILED"
+    default_advice = "Credit the same payment to another account."
+
+
+class CodeRefused(TallystickError):  # noqa: N818 - as above
+    """A redemption code cannot be redeemed."""
+
+    default_advice = "Check the code, or ask its seller."
+
+
+class CodeNotFound(CodeRefused):
+    code = "CODE_NOT_FOUND"
+
+
+class CodeUsed(CodeRefused):
+    """Another account has redeemed the code."""
+
+    code = "CODE_USED"
+
+
+class CodeExpired(CodeRefused):
+    """The code has expired, or its batch was revoked."""
+
+    code = "CODE_EXPIRED"
 
 
 class JournalFull(TallystickError):  # noqa: N818 - as above

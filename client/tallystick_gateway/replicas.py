@@ -23,6 +23,7 @@ from tallystick_gateway.store.database import URL_VARIABLE, Database
 
 _DOCUMENT: Final = "settings"
 _MARKER: Final = "replica"
+_FLOAT_KEY: Final = "float.key"
 _KEY_FILES: Final = {"key": "meter.key", "price_key": "price.key", "register_key": "register.key"}
 
 
@@ -64,6 +65,9 @@ def publish(database: Database, settings: Settings) -> None:
     for setting, file in _KEY_FILES.items():
         if (path := getattr(settings, setting)) and settings.file(path).exists():
             files[file], changes[setting] = settings.file(path).read_bytes(), Path(file)
+    if (top_up := settings.top_up) and settings.file(top_up.key).exists():
+        files[_FLOAT_KEY] = settings.file(top_up.key).read_bytes()
+        changes["top_up"] = top_up.model_copy(update={"key": Path(_FLOAT_KEY)})
     files[FILE_NAME] = as_toml(
         settings.model_copy(update=changes)
     ).encode()  # last: it marks the end

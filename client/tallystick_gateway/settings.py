@@ -265,6 +265,64 @@ class Console(Section):
     notice: str = Field(default="", max_length=300)
 
 
+class PaymentLink(Section):
+    """A Stripe Payment Link.
+
+    Attributes:
+        id: Its id, such as `plink_1Nx`. Payments through other links are not credited.
+        url: Its address, such as `https://buy.stripe.com/abc`.
+        label: The text of its button, such as `20 USD`.
+    """
+
+    id: str = Field(pattern=r"^plink_\w+$")
+    url: str = Field(pattern=r"^https://[A-Za-z0-9.-]+/[!-~]*$")
+    label: str = Field(min_length=1, max_length=60)
+
+
+class Stripe(Section):
+    """Top-ups through Stripe.
+
+    Attributes:
+        currency: The links' currency, such as `usd`. One of it buys one of the gateway's unit.
+        links: The Payment Links that top up an account.
+        live_mode: Whether to credit real payments. False: only those of Stripe's test mode.
+        secret_variable: The environment variable with the webhook's signing secret.
+    """
+
+    currency: Annotated[str, AfterValidator(str.lower)] = Field(pattern="^[A-Za-z]{3}$")
+    links: tuple[PaymentLink, ...] = Field(min_length=1)
+    live_mode: bool = True
+    secret_variable: str = Field(default="TALLYSTICK_STRIPE_WEBHOOK_SECRET", min_length=1)
+
+    @property
+    def secret(self) -> str:
+        """The webhook's signing secret.
+
+        Raises:
+            ConfigurationError: It is empty, so that anybody could sign an event.
+        """
+        if not (secret := os.environ.get(self.secret_variable, "").strip()):
+            raise ConfigurationError(
+                f"The settings have [top_up.stripe], but {self.secret_variable} is empty.",
+                advice="Set it to the webhook's signing secret, which starts with whsec_.",
+            )
+        return secret
+
+
+class TopUp(Section):
+    """The float: the account from which outside payments are credited.
+
+    Attributes:
+        account: Its id. Its principal should own nothing else.
+        key: The file of a SPEND key of that principal, with a daily limit.
+        stripe: None for no top-ups through Stripe.
+    """
+
+    account: str = Field(pattern="^[0-9a-f]{32}$")
+    key: Path = Path("float.key")
+    stripe: Stripe | None = None
+
+
 class Settings(Section):
     """All settings of a gateway.
 
@@ -294,6 +352,7 @@ class Settings(Section):
         max_arrears: Routing to a provider stops while it owes more commission, in the unit.
         register_key: The file of a REGISTER key, with which the admin API adds customers.
         console: The web console; None for no console.
+        top_up: The float that credits outside payments; None for no top-ups.
     """
 
     directory: Path
@@ -320,11 +379,14 @@ class Settings(Section):
     max_arrears: _Price = "10"
     register_key: Path | None = None
     console: Console | None = None
+    top_up: TopUp | None = None
 
     @model_validator(mode="after")
     def _is_complete(self) -> Self:
         if not self.routes and self.commission is None:
             raise ValueError("missing setting routes. A hub without any needs a commission")
+        if self.top_up and self.top_up.stripe and self.console is None:
+            raise ValueError("top_up.stripe needs [console], which receives Stripe's events")
         priced = [name for name, _ in self._quoted]
         if priced and self.price_key is None:
             raise ValueError(
@@ -385,12 +447,21 @@ class Settings(Section):
         return self.directory / path.expanduser()
 
 
+def require_stripe_secret(settings: Settings) -> None:
+    """Raises ConfigurationError if Stripe is configured without its signing secret."""
+    if settings.top_up and settings.top_up.stripe:
+        _ = settings.top_up.stripe.secret
+
+
 def as_toml(settings: Settings) -> str:
     """Serializes settings. JSON's strings, numbers and arrays are valid TOML."""
     said = settings.model_dump(mode="json", exclude_defaults=True, exclude={"directory", "routes"})
     if settings.profile == settings.directory.resolve():
         said["profile"] = "."  # a container may mount the directory at another path
+    sections = {name: said.pop(name) for name in ("console", "top_up") if name in said}
     lines = _toml_lines(said)
+    for name, values in sections.items():
+        lines += toml_section(name, values)
     for name, route in settings.routes.items():
         section = f"routes.{json.dumps(name, ensure_ascii=False)}"
         own = route.model_dump(mode="json", exclude_defaults=True, exclude={"upstreams"})
@@ -406,10 +477,23 @@ def as_toml(settings: Settings) -> str:
     return "\n".join(lines) + "\n"
 
 
+def toml_section(name: str, values: Mapping[str, object]) -> list[str]:
+    """Returns the lines of a TOML table, followed by those of its tables and arrays of tables."""
+    own = {key: value for key, value in values.items() if not isinstance(value, dict | list)}
+    lines = ["", f"[{name}]", *_toml_lines(own)]
+    for key, value in values.items():
+        if isinstance(value, dict):
+            lines += toml_section(f"{name}.{key}", value)
+        for each in value if isinstance(value, list) else ():
+            lines += ["", f"[[{name}.{key}]]", *_toml_lines(each)]
+    return lines
+
+
 def _toml_lines(values: Mapping[str, object]) -> list[str]:
     return [
         f"{key} = {{ {', '.join(_toml_lines(value))} }}"
         if isinstance(value, dict)
-        else f"{key} = {json.dumps(value)}"
+        # TOML has no surrogate pairs, and no unescaped DEL.
+        else f"{key} = {json.dumps(value, ensure_ascii=False)}".replace("\x7f", "\\u007f")
         for key, value in values.items()
     ]

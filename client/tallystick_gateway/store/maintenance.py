@@ -11,9 +11,19 @@ from tallystick_gateway.errors import ConfigurationError
 from tallystick_gateway.store import encryption
 from tallystick_gateway.store.database import SQLITE_FILE, Database
 from tallystick_gateway.store.encryption import SECRET_FILE, SECRET_VARIABLE, Cipher
-from tallystick_gateway.store.schema import API_KEYS, CUSTOMERS, DOCUMENTS, PROVIDERS, STATE
+from tallystick_gateway.store.schema import (
+    API_KEYS,
+    CODE_BATCHES,
+    CODES,
+    CREDITS,
+    CUSTOMERS,
+    DOCUMENTS,
+    PROVIDERS,
+    STATE,
+)
 
 _ENCRYPTED: Final = (API_KEYS, PROVIDERS, DOCUMENTS)
+_TOP_UPS: Final = (CREDITS, CODE_BATCHES, CODES)
 _BATCH: Final = 5_000
 
 
@@ -45,7 +55,7 @@ def back_up(database: Database, path: Path) -> None:
 
 
 def restore(database: Database, path: Path) -> None:
-    """Copies a backup, or a `gateway.db`, into a database without API keys or providers.
+    """Copies a backup, or a `gateway.db`, into a database without API keys, providers or top-ups.
 
     Raises:
         ConfigurationError: The file is missing or empty, or the database is in use.
@@ -55,9 +65,10 @@ def restore(database: Database, path: Path) -> None:
     copy = Database(database.directory, file=path)
     with database.change() as change, copy.connect() as source:
         target = change.connection
-        if any(target.execute(select(each).limit(1)).first() for each in (API_KEYS, PROVIDERS)):
+        tables = API_KEYS, PROVIDERS, *_TOP_UPS
+        if any(target.execute(select(each).limit(1)).first() for each in tables):
             raise ConfigurationError(
-                "The gateway's database already has API keys or providers.",
+                "The gateway's database already has API keys or providers, or top-ups.",
                 advice=f"Restore into a new database, or move {SQLITE_FILE} away first.",
             )
         _copy(source, target)
@@ -96,7 +107,7 @@ def rotate_secret(database: Database) -> int:
 
 def _copy(source: Connection, target: Connection) -> None:
     target.execute(STATE.update().values(dict(source.execute(select(STATE)).mappings().one())))
-    for table in (CUSTOMERS, *_ENCRYPTED):
+    for table in (CUSTOMERS, *_ENCRYPTED, *_TOP_UPS):
         target.execute(table.delete())
         for rows in source.execute(select(table)).mappings().partitions(_BATCH):
             target.execute(table.insert(), [dict(row) for row in rows])

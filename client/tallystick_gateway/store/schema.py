@@ -1,7 +1,8 @@
 """The database's tables, and the migrations that create them.
 
-The database holds credentials and derived data, never money. Ids are in hexadecimal, and times in
-seconds since 1970. Each `sealed` column is encrypted: see `encryption.py`.
+The database holds credentials, records of outside payments and derived data, never balances. Ids
+are in hexadecimal, and times in seconds since 1970 unless their name ends in `_ns`.
+Each `sealed` column is encrypted: see `encryption.py`.
 """
 
 from collections.abc import Callable
@@ -106,6 +107,50 @@ LOGINS: Final = Table(
     Column("subject", Text, nullable=False, index=True),
     Column("created_at", BigInteger, nullable=False),
     Column("expires_at", BigInteger, nullable=False, index=True),
+)
+# Outside payments, which are never deleted: see `top_up/payments.py`. Amounts have 128 bits, so they
+# are text. `sequence` is 0 until the transfer is known to be committed.
+CREDITS: Final = Table(
+    "credits",
+    METADATA,
+    Column("source", Text, primary_key=True),
+    Column("payment_id", Text, primary_key=True),
+    Column("account", Text, nullable=False, index=True),
+    Column("amount", Text, nullable=False),
+    Column("note", Text, nullable=False),
+    Column("created_at_ns", BigInteger, nullable=False, index=True),
+    Column("sequence", BigInteger, nullable=False, index=True),
+    Column("failure", Text, nullable=False),
+    Column("envelope", LargeBinary, nullable=False),
+)
+# A cache of the float's history on the ledger, by idempotency key.
+FLOAT_TRANSFERS: Final = Table(
+    "float_transfers",
+    METADATA,
+    Column("reference", Text, primary_key=True),
+    Column("float_account", Text, nullable=False),
+    Column("account", Text, nullable=False),
+    Column("amount", Text, nullable=False),
+    Column("sequence", BigInteger, nullable=False),
+    Column("timestamp_ns", BigInteger, nullable=False, index=True),
+)
+CODE_BATCHES: Final = Table(
+    "code_batches",
+    METADATA,
+    Column("id", Text, primary_key=True),
+    Column("note", Text, nullable=False),
+    Column("amount", Text, nullable=False),
+    Column("size", Integer, nullable=False),
+    Column("created_at_ns", BigInteger, nullable=False),
+    Column("expires_at", BigInteger, nullable=False),
+    Column("is_revoked", Boolean, nullable=False),
+)
+# A code is redeemed if `credits` has a row whose `payment_id` is its hash.
+CODES: Final = Table(
+    "codes",
+    METADATA,
+    Column("hash", Text, primary_key=True),
+    Column("batch", Text, nullable=False, index=True),
 )
 
 

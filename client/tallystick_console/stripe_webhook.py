@@ -1,0 +1,123 @@
+"""Credits payments made through Stripe Payment Links: https://docs.stripe.com/webhooks.
+
+Stripe repeats an event for days until it gets a 2xx status. So the status is 200 if the payment is
+committed, or if repeating the event cannot help. A paid event of one of our links that cannot be
+credited is first recorded as failed, for the seller to assign. Nothing here calls Stripe.
+"""
+
+import logging
+import re
+from typing import Final
+
+import stripe
+from pydantic import BaseModel, Field, StrictBool, StrictInt, ValidationError
+
+from tallystick import AccountId, InvalidArgument
+from tallystick_gateway.errors import (
+    CreditConflict,
+    CreditFailed,
+    CreditPending,
+    DatabaseUnavailable,
+)
+from tallystick_gateway.settings import Settings, Stripe
+from tallystick_gateway.top_up import TopUps
+
+SOURCE: Final = "stripe"
+MAX_AGE_S: Final = 300  # of the signature, which Stripe renews for each delivery
+_PAID_EVENTS: Final = {"checkout.session.completed", "checkout.session.async_payment_succeeded"}
+# The decimals of amounts in Stripe's API, if not 2. ISK and UGX have none, but are sent with 2.
+_DECIMALS: Final = dict.fromkeys(
+    "bif clp djf gnf jpy kmf krw mga pyg rwf vnd vuv xaf xof xpf".split(),  # noqa: SIM905 - shorter
+    0,
+) | dict.fromkeys(("bhd", "jod", "kwd", "omr", "tnd"), 3)
+_log = logging.getLogger("tallystick.console")
+_Response = tuple[int, dict[str, str]]
+
+stripe.enable_telemetry = False
+
+
+class _Data(BaseModel):
+    object: dict[str, object]
+
+
+class _Event(BaseModel):
+    type: str
+    livemode: StrictBool
+    data: _Data
+
+
+class _Session(BaseModel):
+    id: str = Field(pattern=r"^cs_[A-Za-z0-9_]{1,250}$")
+    mode: str
+    payment_status: str
+    currency: str = Field(pattern="^[a-z]{3}$")
+    amount_total: StrictInt = Field(ge=0, lt=2**63)
+    client_reference_id: str | None = None
+    payment_intent: str | None = Field(default=None, pattern=r"^[A-Za-z0-9_]{1,100}$")
+
+
+async def receive(top_ups: TopUps, settings: Settings, body: bytes, signature: str) -> _Response:
+    """Handles one delivery, and returns the HTTP status and the JSON body.
+
+    `body` must be unchanged, and `signature` is the Stripe-Signature header.
+    """
+    options = settings.top_up and settings.top_up.stripe
+    if options is None:
+        return 404, {"error": "This gateway takes no payments through Stripe."}
+    try:
+        stripe.WebhookSignature.verify_header(body, signature, options.secret, MAX_AGE_S)
+    except (stripe.SignatureVerificationError, ValueError):
+        return 400, {"error": f"The signature is invalid, or older than {MAX_AGE_S} seconds."}
+    try:
+        event = _Event.model_validate_json(body)
+        if reason := _reason_to_ignore(event, options):
+            return 200, {"status": "ignored", "reason": reason}
+        session = _Session.model_validate(event.data.object)
+    except ValidationError as error:
+        place = ".".join(map(str, error.errors()[0]["loc"])) or "JSON"
+        _log.warning("Stripe sent an event with an invalid %s.", place)
+        return 400, {"error": f"The event is malformed: invalid {place}."}
+    try:
+        return await _credit(top_ups, options, session)
+    except (CreditPending, DatabaseUnavailable) as error:
+        return 503, {"error": error.message}
+
+
+def _reason_to_ignore(event: _Event, options: Stripe) -> str:
+    session = event.data.object
+    if event.type not in _PAID_EVENTS:
+        return "the event is of another type"
+    if event.livemode is not options.live_mode:
+        return f"the event is from {'live' if event.livemode else 'test'} mode"
+    if session.get("payment_status") != "paid":
+        return "the session is not paid"  # a delayed payment sends another event
+    if session.get("payment_link") not in [link.id for link in options.links]:
+        return "the payment link is not in top_up.stripe.links"  # the seller's other business
+    return ""
+
+
+async def _credit(top_ups: TopUps, options: Stripe, session: _Session) -> _Response:
+    whole, fraction = divmod(session.amount_total, 10 ** (n := _DECIMALS.get(session.currency, 2)))
+    paid = f"{whole}.{fraction:0{n}}".rstrip("0").rstrip(".")
+    note = f"{paid} {session.currency.upper()} {session.payment_intent or ''}".strip()
+    amount, reference = 0, session.client_reference_id or ""
+    try:
+        if session.currency != options.currency:
+            raise InvalidArgument(f"The currency is {session.currency}, not {options.currency}.")
+        amount = top_ups.read_amount(paid)
+        if session.mode != "payment":
+            raise InvalidArgument("The link is for a subscription.")
+        if not re.fullmatch("[0-9a-f]{32}", reference):
+            raise InvalidArgument("client_reference_id is missing, or is not an account's id.")
+        await top_ups.credit(SOURCE, session.id, AccountId(bytes.fromhex(reference)), amount, note)
+    except InvalidArgument as error:
+        await top_ups.record_failure(SOURCE, session.id, amount, note, error.message)
+        return _failed(session, error.message)
+    except (CreditFailed, CreditConflict) as error:  # both are recorded already
+        return _failed(session, error.message)
+    return 200, {"status": "credited"}
+
+
+def _failed(session: _Session, reason: str) -> _Response:
+    _log.warning("Stripe's payment %s was not credited. %s", session.id, reason)
+    return 200, {"status": "failed", "reason": reason}

@@ -1,0 +1,129 @@
+"""Redemption codes: 128 random bits in Crockford's base 32, of which only a hash is stored.
+
+A code's hash is the id of its payment, so the table of payments makes it single-use. All methods
+block.
+"""
+
+import re
+import time
+import unicodedata
+from dataclasses import dataclass
+from typing import Final
+
+from sqlalchemy import and_, func, select
+
+from tallystick import InvalidArgument
+from tallystick.environment import MACHINE
+from tallystick_gateway.api_keys import hash_of
+from tallystick_gateway.errors import CodeExpired, CodeNotFound, NameTaken, NotFound
+from tallystick_gateway.store.database import Database
+from tallystick_gateway.store.schema import CODE_BATCHES, CODES, CREDITS
+from tallystick_gateway.top_up.payments import NS_PER_S, require_amount, require_id, require_note
+
+CODE_SOURCE: Final = "code"
+MAX_CODES: Final = 10_000  # in a batch, which is one transaction and one response
+_LATEST_EXPIRY: Final = 253_402_300_799  # the end of the year 9999
+_ALPHABET: Final = "0123456789ABCDEFGHJKMNPQRSTVWXYZ"
+_LOOKALIKES: Final = str.maketrans("OIL", "011")
+_REDEEMS: Final = and_(
+    CREDITS.c.source == CODE_SOURCE, CREDITS.c.payment_id == CODES.c.hash, CREDITS.c.failure == ""
+)
+
+
+@dataclass(frozen=True, slots=True)
+class CodeBatch:
+    """Codes that were created together, each worth `amount`. `expires_at` is 0 for never."""
+
+    id: str
+    note: str
+    amount: int
+    count: int
+    redeemed: int
+    created_at: int
+    expires_at: int
+    is_revoked: bool
+
+
+class Codes:
+    def __init__(self, database: Database) -> None:
+        self._database = database
+
+    def create(
+        self, amount: int, count: int, expires_at: int, note: str, batch_id: str
+    ) -> list[str]:
+        require_amount(amount)
+        require_note(note)
+        require_id("batch id", batch_id)
+        if not 1 <= count <= MAX_CODES:
+            raise InvalidArgument(f"Invalid count: {count}. Expected 1 to {MAX_CODES:,}.")
+        if expires_at and not time.time() < expires_at <= _LATEST_EXPIRY:
+            raise InvalidArgument("Invalid expiry. Expected a time in the future.")
+        codes = [_new_code() for _ in range(count)]
+        batch = {"id": batch_id, "note": note, "amount": str(amount), "size": count}
+        insert = self._database.insert(CODE_BATCHES).values(
+            **batch, created_at_ns=time.time_ns(), expires_at=expires_at, is_revoked=False
+        )
+        with self._database.connect() as connection:
+            if not connection.execute(
+                insert.on_conflict_do_nothing().returning(CODE_BATCHES.c.id)
+            ).first():
+                raise NameTaken(
+                    f"The batch {batch_id} already exists.",
+                    advice="Its codes cannot be shown again. If they are lost, revoke it.",
+                )
+            rows = [{"hash": _hash(code), "batch": batch_id} for code in codes]
+            connection.execute(CODES.insert(), rows)
+        return codes
+
+    def look_up(self, code: str) -> tuple[str, int, str]:
+        """Returns a code's payment id, amount and note. A redeemed code does not expire."""
+        query = (
+            select(CODE_BATCHES, CODES.c.hash, CREDITS.c.account)
+            .join_from(CODES, CODE_BATCHES, CODES.c.batch == CODE_BATCHES.c.id)
+            .outerjoin(CREDITS, _REDEEMS)
+            .where(CODES.c.hash == _hash(code))
+        )
+        with self._database.connect() as connection:
+            row = connection.execute(query).first()
+        if row is None:
+            raise CodeNotFound("Code not found.")
+        if row.account is None and (row.is_revoked or 0 < row.expires_at <= time.time()):
+            raise CodeExpired(f"This code {'was revoked' if row.is_revoked else 'has expired'}.")
+        return row.hash, int(row.amount), row.note
+
+    def batches(self, limit: int) -> list[CodeBatch]:
+        redeemed = (
+            select(func.count())
+            .select_from(CODES.join(CREDITS, _REDEEMS))
+            .where(CODES.c.batch == CODE_BATCHES.c.id)
+        )
+        query = select(CODE_BATCHES, redeemed.scalar_subquery().label("redeemed"))
+        with self._database.connect() as connection:
+            newest = query.order_by(CODE_BATCHES.c.created_at_ns.desc()).limit(limit)
+            rows = connection.execute(newest).all()
+        return [
+            CodeBatch(
+                *(x.id, x.note, int(x.amount), x.size, x.redeemed),
+                *(x.created_at_ns // NS_PER_S, x.expires_at, x.is_revoked),
+            )
+            for x in rows
+        ]
+
+    def revoke(self, batch_id: str) -> None:
+        require_id("batch id", batch_id)
+        update = CODE_BATCHES.update().where(CODE_BATCHES.c.id == batch_id)
+        with self._database.connect() as connection:
+            if not connection.execute(update.values(is_revoked=True)).rowcount:
+                raise NotFound(f"Batch {batch_id} not found.")
+
+
+def _new_code() -> str:
+    number = int.from_bytes(MACHINE.random_bytes(16))
+    text = "".join(_ALPHABET[number >> shift & 31] for shift in range(0, 128, 5))
+    return "-".join((text[:5], text[5:10], text[10:15], text[15:20], text[20:]))
+
+
+def _hash(code: str) -> str:
+    """Returns the same for every way of typing a code."""
+    text = re.sub("[^0-9A-Z]", "", unicodedata.normalize("NFKC", code).upper())
+    return hash_of(text.translate(_LOOKALIKES))[:32]

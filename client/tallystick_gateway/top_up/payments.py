@@ -1,0 +1,183 @@
+"""The permanent record of outside payments. All methods block.
+
+A row is written before its transfer, and is never deleted. It holds the payment's latest signed
+envelope. Rows change only by compare-and-swap, so that processes need no lock.
+"""
+
+import re
+import time
+from dataclasses import dataclass
+from typing import Final, Self
+
+from sqlalchemy import ColumnElement, RowMapping, select
+
+from tallystick import AccountId, InvalidArgument
+from tallystick_gateway.store.database import Database
+from tallystick_gateway.store.schema import CREDITS
+from tallystick_ledger.limits import MAX_U128
+
+NS_PER_S: Final = 1_000_000_000
+MAX_NOTE_CHARACTERS: Final = 200
+MAX_ID_CHARACTERS: Final = 255  # as Stripe's
+_IS_PENDING: Final = CREDITS.c.sequence == 0, CREDITS.c.failure == ""
+
+
+@dataclass(frozen=True, slots=True)
+class Credit:
+    """An outside payment.
+
+    Attributes:
+        source: Who took the payment, such as `bank`, `stripe` or `code`.
+        payment_id: Its id there.
+        account: The account to credit; all zeros if the payment named none.
+        amount: In minor units.
+        created_at_ns: When it was first recorded. Also the cursor of `TopUps.credits`.
+        sequence: The transfer's sequence number; 0 while it is pending, or if it has failed.
+        note: For the seller.
+        failure: Why it cannot be credited as it is. The seller must credit it to another account.
+        is_new: Whether the call that returned it recorded it.
+    """
+
+    source: str
+    payment_id: str
+    account: AccountId
+    amount: int
+    created_at_ns: int
+    sequence: int = 0
+    note: str = ""
+    failure: str = ""
+    is_new: bool = False
+
+    @classmethod
+    def of(cls, row: RowMapping) -> Self:
+        return cls(
+            row["source"],
+            row["payment_id"],
+            AccountId(bytes.fromhex(row["account"])),
+            int(row["amount"]),
+            *(row[name] for name in ("created_at_ns", "sequence", "note", "failure")),
+        )
+
+    @property
+    def created_at(self) -> int:
+        return self.created_at_ns // NS_PER_S
+
+    @property
+    def status(self) -> str:
+        return "credited" if self.sequence else "failed" if self.failure else "pending"
+
+    @property
+    def idempotency_key(self) -> str:
+        """The transfer's. It must never change: the ledger's history is searched for it."""
+        return f"top-up:{self.source}:{self.payment_id}"
+
+
+class Payments:
+    def __init__(self, database: Database) -> None:
+        self._database = database
+
+    def record(
+        self,
+        source: str,
+        payment_id: str,
+        account: AccountId,
+        amount: int,
+        note: str,
+        failure: str = "",
+    ) -> bool:
+        """Records a payment unless it is known, and returns whether it did. A payment without a
+        `failure` replaces the account and amount of one that has failed.
+        """
+        if not re.fullmatch("[a-z0-9][a-z0-9._-]{0,31}", source):
+            raise InvalidArgument(
+                f"Invalid source: {source[:40]!r}. Expected up to 32 lowercase letters, digits, "
+                "dots, dashes and underscores, such as bank."
+            )
+        require_id("payment id", payment_id)
+        require_note(note)
+        values = {"account": account.hex(), "amount": str(amount), "failure": failure}
+        row = {"source": source, "payment_id": payment_id, "note": note, "envelope": b""}
+        insert = self._database.insert(CREDITS).values(
+            **values, **row, created_at_ns=time.time_ns(), sequence=0
+        )
+        if failure:
+            insert = insert.on_conflict_do_nothing()
+        else:
+            insert = insert.on_conflict_do_update(
+                index_elements=list(CREDITS.primary_key),
+                set_=values | ({"note": note} if note else {}),
+                where=CREDITS.c.failure != "",
+            )
+        with self._database.connect() as connection:
+            return connection.execute(insert.returning(CREDITS.c.source)).first() is not None
+
+    def get(self, source: str, payment_id: str) -> tuple[Credit, bytes]:
+        """Returns a recorded payment, and its latest envelope or b""."""
+        (row,) = self._rows(CREDITS.c.source == source, CREDITS.c.payment_id == payment_id)
+        return Credit.of(row), row["envelope"]
+
+    def swap(self, seen: Credit, seen_envelope: bytes, **values: object) -> bool:
+        """Updates a pending payment unless it has changed. Returns whether it did."""
+        update = CREDITS.update().where(
+            *_same_id(seen),
+            *_IS_PENDING,
+            CREDITS.c.account == seen.account.hex(),
+            CREDITS.c.amount == str(seen.amount),
+            CREDITS.c.envelope == seen_envelope,
+        )
+        with self._database.connect() as connection:
+            return bool(connection.execute(update.values(values)).rowcount)
+
+    def complete(self, transferred: Credit) -> None:
+        """Records what the ledger has committed."""
+        update = CREDITS.update().values(
+            account=transferred.account.hex(),
+            amount=str(transferred.amount),
+            sequence=transferred.sequence,
+            failure="",
+            envelope=b"",
+        )
+        with self._database.connect() as connection:
+            connection.execute(update.where(*_same_id(transferred), CREDITS.c.sequence == 0))
+
+    def page(
+        self, account: AccountId | None, limit: int, before: int | None, *, only_open: bool
+    ) -> list[Credit]:
+        where = [CREDITS.c.sequence == 0] if only_open else []
+        where += [] if account is None else [CREDITS.c.account == account.hex()]
+        where += [] if before is None else [CREDITS.c.created_at_ns < before]
+        return [*map(Credit.of, self._rows(*where, limit=limit))]
+
+    def open(self) -> list[Credit]:
+        """Returns the pending and the failed payments, oldest first."""
+        return [*map(Credit.of, reversed(self._rows(CREDITS.c.sequence == 0)))]
+
+    def _rows(self, *where: ColumnElement[bool], limit: int | None = None) -> list[RowMapping]:
+        query = select(CREDITS).where(*where).order_by(CREDITS.c.created_at_ns.desc())
+        with self._database.connect() as connection:
+            return [*connection.execute(query.limit(limit)).mappings()]
+
+
+def _same_id(credit: Credit) -> tuple[ColumnElement[bool], ...]:
+    return CREDITS.c.source == credit.source, CREDITS.c.payment_id == credit.payment_id
+
+
+def require_amount(amount: int) -> None:
+    if type(amount) is not int or not 0 < amount <= MAX_U128:
+        raise InvalidArgument("Invalid amount. Expected more than 0 and below 2**128 minor units.")
+
+
+def require_id(what: str, text: str) -> None:
+    # ASCII, because the ledger's references do not distinguish Unicode's equivalent spellings.
+    if not re.fullmatch("[!-~]([ -~]*[!-~])?", text) or len(text) > MAX_ID_CHARACTERS:
+        raise InvalidArgument(
+            f"Invalid {what}: {text[:40]!r}. Expected 1 to {MAX_ID_CHARACTERS} ASCII characters, "
+            "without spaces around them."
+        )
+
+
+def require_note(note: str) -> None:
+    if len(note) > MAX_NOTE_CHARACTERS or not re.sub(r"[\xa0\u3000]", " ", note).isprintable():
+        raise InvalidArgument(
+            f"Invalid note. Expected one line of at most {MAX_NOTE_CHARACTERS} characters."
+        )
