@@ -1,0 +1,58 @@
+"""`tallystick console`: login links for a gateway's console, and the auditor's console."""
+
+from enum import StrEnum
+from typing import Annotated
+
+import typer
+
+from tallystick.cli.support.formatting import counted
+from tallystick.cli.support.options import JsonOption
+from tallystick.cli.support.output import Report
+from tallystick_gateway.cli.shared import DIRECTORY, Directory, keys_in
+from tallystick_gateway.logins import LINK_LIFE_S, Logins, Role, origin_of, staff_login
+from tallystick_gateway.settings import Settings
+
+app = typer.Typer(no_args_is_help=True, help="Log in to a gateway's web console.")
+
+
+class _Staff(StrEnum):
+    SELLER = "seller"
+    PROVIDER = "provider"
+    OPERATOR = "operator"
+
+
+_Role = Annotated[_Staff, typer.Argument(help="Whose pages to open.")]
+_Provider = Annotated[str, typer.Argument(help="The provider's name, for the role provider.")]
+
+
+@app.command()
+def link(
+    role: _Role,
+    provider: _Provider = "",
+    directory: Directory = DIRECTORY,
+    minutes: Annotated[
+        int, typer.Option(min=1, max=7 * 24 * 60, help="How long the link stays valid.")
+    ] = LINK_LIFE_S // 60,
+    as_json: JsonOption = False,
+) -> None:
+    """Print a link that logs in once. Customers need none: they paste their API key."""
+    database, settings = keys_in(directory).database, Settings.load(directory)
+    origin, login = origin_of(settings), staff_login(database, settings, Role(role), provider)
+    url = Logins(database).create_link(origin, login, minutes * 60)
+    if as_json:
+        Report({"url": url}, url).print(as_json=True)
+    else:
+        typer.echo(url)  # never wrapped
+
+
+@app.command()
+def logout(
+    role: _Role,
+    provider: _Provider = "",
+    directory: Directory = DIRECTORY,
+    as_json: JsonOption = False,
+) -> None:
+    """End all sessions and unused links of a role. For a customer, rotate or revoke its key."""
+    database, settings = keys_in(directory).database, Settings.load(directory)
+    count = Logins(database).end_all(staff_login(database, settings, Role(role), provider))
+    Report({"ended": count}, f"Ended {counted(count, 'login')}.").print(as_json=as_json)

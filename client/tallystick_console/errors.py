@@ -1,0 +1,13 @@
+"""The console's errors."""
+
+from tallystick import TallystickError
+
+
+class PageError(TallystickError):
+    """A request that cannot be served. The message is already in the visitor's language."""
+
+    code = "PAGE_ERROR"
+
+    def __init__(self, message: str, status: int = 400) -> None:
+        super().__init__(message)
+        self.status = status

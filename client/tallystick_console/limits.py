@@ -1,0 +1,38 @@
+"""The console's limits."""
+
+from typing import Final
+
+# Requests. The counts per minute are for one console process.
+MAX_FORM_BYTES: Final = 8 << 10
+MAX_WEBHOOK_BYTES: Final = 256 << 10
+MAX_FAILED_LOGINS_PER_MINUTE: Final = 10  # from one address
+MAX_REQUESTS_PER_MINUTE: Final = 600  # of one login, or of one address without a login
+MAX_RUNNING_EACH: Final = 4  # so that one login cannot occupy all threads
+PAGE_THREADS: Final = 16
+REPORT_THREADS: Final = 2  # each has an SQLite cache of up to 32 MB
+LEDGER_DEADLINE_S: Final = 3.0
+WRITE_DEADLINE_S: Final = 10.0
+# A repeated form gets the first response, which can contain a secret that is shown only once.
+REPLAY_S: Final = 30
+MAX_REPLAYS: Final = 200
+
+# Following the ledger.
+FOLLOW_EVERY_S: Final = 5.0  # a page also starts a round
+FRESH_WAIT_S: Final = 0.15  # how long a page waits for that round
+STALE_AFTER_S: Final = 30.0
+RETRY_TOP_UPS_EVERY_S: Final = 30.0
+MAX_CACHED_NAMES: Final = 100_000
+MAX_SEARCHED_HOLDS: Final = 2_000  # for the hold and the quote behind one call
+
+# Pages.
+ROWS_PER_PAGE: Final = 50
+TOP_ROWS: Final = 20
+CHART_SERIES: Final = 5  # the other models share one color
+EXPORT_PAGE_ROWS: Final = 1_000
+MAX_CODES_PER_BATCH: Final = 500
+
+# A customer is running low if its balance lasts fewer days than this, at last week's rate.
+LOW_DAYS: Final = 3
+LOW_CHECK_EVERY_S: Final = 60.0
+LOW_RECHECK_S: Final = 3_600.0  # for a balance that is neither low nor falling fast
+LOW_READ_PAUSE_S: Final = 0.01

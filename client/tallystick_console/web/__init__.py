@@ -1,0 +1,1 @@
+"""What both consoles share: routing, login, security headers, templates and translations."""

@@ -1,0 +1,255 @@
+"""The ASGI application of a console, and the checks that each request passes before its page.
+
+In order: the host (against DNS rebinding), the origin of a POST (against cross-site requests), the
+session, the rate limits, and the role. Only POST changes anything.
+"""
+
+import asyncio
+import ipaddress
+import socket
+import time
+from collections import Counter
+from collections.abc import Awaitable, Callable, Hashable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from functools import partial
+from typing import Any, Final, TypeVar
+from urllib.parse import parse_qsl, urlsplit
+
+import uvicorn
+from starlette.applications import Starlette
+from starlette.requests import ClientDisconnect, Request
+from starlette.responses import PlainTextResponse, Response
+from starlette.routing import BaseRoute, Mount, Route
+from starlette.staticfiles import StaticFiles
+from starlette.types import Message, Receive, Scope, Send
+
+from tallystick import OutcomeUnknown, RecordRefused, TallystickError, UnknownKey
+from tallystick.errors import AccessDenied
+from tallystick_console import limits
+from tallystick_console.errors import PageError
+from tallystick_console.web import login_pages, text
+from tallystick_console.web.site import LEDGER_UNREACHABLE, Page, Site, Visit
+from tallystick_gateway.errors import DatabaseUnavailable, log_bug
+from tallystick_gateway.fairness import RateLimit
+from tallystick_gateway.logins import CONSOLE_PATH
+
+_T = TypeVar("_T")
+_POLICY: Final = (
+    "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; "
+    "form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
+)
+_HEADERS: Final = [
+    (b"content-security-policy", _POLICY.encode()),
+    (b"cross-origin-opener-policy", b"same-origin"),
+    (b"cross-origin-resource-policy", b"same-origin"),
+    (b"referrer-policy", b"same-origin"),  # with no-referrer, browsers send `Origin: null`
+    (b"x-content-type-options", b"nosniff"),
+]
+_YEAR_S: Final = 365 * 86_400
+
+
+class Application:
+    """Serves a site. Each page is called with `context`. `routes` are not pages, and get none of
+    the checks.
+    """
+
+    def __init__(self, site: Site, context: object, routes: Sequence[BaseRoute] = ()) -> None:
+        self._site = site
+        self._context = context
+        self._threads = ThreadPoolExecutor(limits.PAGE_THREADS, "page")
+        self._failed_logins = RateLimit(limits.MAX_FAILED_LOGINS_PER_MINUTE)
+        self._requests = RateLimit(limits.MAX_REQUESTS_PER_MINUTE)
+        self._running: Counter[Hashable] = Counter()
+        self._turn = asyncio.Condition()
+        self._replays: dict[Hashable, tuple[float, asyncio.Future[Response]]] = {}
+        missing = Page("GET", "/{path:path}", frozenset(), _missing)
+        pages = [
+            Route(CONSOLE_PATH + page.path, partial(self._serve, page), methods=[page.method])
+            for page in (*login_pages.PAGES, *site.pages, missing)
+        ]
+        static = Mount(f"{CONSOLE_PATH}/static", StaticFiles(directory=text.PACKAGE / "static"))
+        home = partial(self._serve, login_pages.PAGES[0])
+        self._app = Starlette(
+            routes=[*routes, static, Route("/", home), Route(CONSOLE_PATH, home), *pages]
+        )
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        is_static = scope["path"].startswith(f"{CONSOLE_PATH}/static/")
+
+        async def send_with_headers(message: Message) -> None:
+            if message["type"] == "http.response.start":
+                may_cache = is_static and message["status"] in {200, 304}
+                caching = b"cache-control", b"max-age=86400" if may_cache else b"no-store"
+                message["headers"] = [*message["headers"], *_HEADERS, caching]
+            await send(message)
+
+        with suppress(ClientDisconnect):
+            await self._app(scope, receive, send_with_headers)
+
+    async def serve(self, listening: socket.socket) -> None:
+        """Serves requests until SIGTERM or SIGINT."""
+        config = uvicorn.Config(
+            self,
+            access_log=False,
+            interface="asgi3",
+            lifespan="off",
+            log_config=None,
+            log_level="error",
+            proxy_headers=False,
+            server_header=False,
+            timeout_graceful_shutdown=int(limits.LEDGER_DEADLINE_S),
+            ws="none",
+        )
+        await uvicorn.Server(config).serve([listening])
+
+    async def _serve(self, page: Page[Any], request: Request) -> Response:
+        if not self._is_own_host(request.headers.get("host", "")):
+            advice = self._site.url or "localhost, or set `url` in the console's settings"
+            return PlainTextResponse(f"Unknown host. Open the console at {advice}.\n", 421)
+        visit = Visit(self._site, request)
+        try:
+            if page.method == "POST":
+                _require_same_origin(visit)
+                body = await read_body(visit, limits.MAX_FORM_BYTES)
+                visit.form = dict(parse_qsl(body.decode(errors="replace")))
+            if visit.session and (
+                login := await self._run(self._site.logins.resume, visit.session)
+            ):
+                visit.viewer = await self._run(self._site.identify, login)
+            response = await self._admit(page, visit)
+        except ClientDisconnect:
+            raise
+        except Exception as error:  # noqa: BLE001 - uvicorn would log its message
+            response = await self._run(_error_page, visit, error)
+        if visit.query("lang") in text.LANGUAGES:
+            response.set_cookie("language", visit.language, _YEAR_S, path=CONSOLE_PATH)
+        return response
+
+    async def _admit(self, page: Page[Any], visit: Visit) -> Response:
+        viewer, is_login = visit.viewer, page.handler is login_pages.log_in
+        address = self._address(visit.request)
+        caller: Hashable = address
+        if viewer is not None and not is_login:  # all keys of a customer count together
+            caller = viewer.key.account if viewer.key else viewer.login
+        if self._requests.wait_s(caller) or (is_login and self._failed_logins.wait_s(address)):
+            raise PageError(visit.gettext("Too many attempts. Wait for a minute."), 429)
+        self._requests.add(caller)
+        if page.roles and viewer is None:
+            return visit.redirect("/login")
+        if page.roles and visit.who.role not in page.roles:
+            raise visit.not_found()
+        respond = partial(self._in_turn, caller, partial(self._respond, page, visit))
+        response = await (self._once(visit, respond) if visit.field("nonce") else respond())
+        if is_login and response.status_code == 401:
+            self._failed_logins.add(address)
+        return response
+
+    async def _in_turn(self, caller: Hashable, work: Callable[[], Response]) -> Response:
+        async with self._turn:
+            await self._turn.wait_for(lambda: self._running[caller] < limits.MAX_RUNNING_EACH)
+            self._running[caller] += 1
+        try:
+            return await self._run(work)
+        finally:
+            async with self._turn:
+                self._running -= Counter([caller])
+                self._turn.notify_all()
+
+    async def _once(self, visit: Visit, respond: Callable[[], Awaitable[Response]]) -> Response:
+        """Answers a repeated form with the first response. The ledger's idempotency keys and the
+        database's unique columns cover a repetition that reaches another replica.
+        """
+        now = time.monotonic()
+        recent = [each for each in self._replays.items() if each[1][0] > now]
+        self._replays = dict(recent[-limits.MAX_REPLAYS :])
+        key = visit.session, visit.viewer is None, visit.request.url.path, *visit.form.items()
+        if key not in self._replays:
+            self._replays[key] = now + limits.REPLAY_S, asyncio.ensure_future(respond())
+        response = await asyncio.shield(self._replays[key][1])
+        if response.status_code >= 400:
+            self._replays.pop(key, None)
+        return response
+
+    def _respond(self, page: Page[Any], visit: Visit) -> Response:
+        try:
+            return page.handler(self._context, visit)
+        except TallystickError as error:
+            if page.form_page is None:
+                raise
+            problem = _explained(visit, error)
+        visit.error = problem.message
+        response = page.form_page(self._context, visit)
+        response.status_code = problem.status
+        return response
+
+    async def _run(self, work: Callable[..., _T], *arguments: object) -> _T:
+        return await asyncio.get_running_loop().run_in_executor(self._threads, work, *arguments)
+
+    def _is_own_host(self, host: str) -> bool:
+        if self._site.url is not None:
+            return host.lower() == urlsplit(self._site.url).netloc
+        with suppress(ValueError):
+            parts = urlsplit(f"//{host}")
+            if parts.netloc == host and parts.username is None and parts.port != 0:
+                return parts.hostname == "localhost" or bool(
+                    ipaddress.ip_address(parts.hostname or "")
+                )
+        return False
+
+    def _address(self, request: Request) -> Hashable:
+        """Returns the client's address, or for IPv6 its /64 network, which one client can fill."""
+        address = request.client.host if request.client else ""
+        if self._site.is_forwarded:
+            address = request.headers.get("x-tallystick-client", "")
+        with suppress(ValueError):
+            parsed = ipaddress.IPv6Address(address)
+            return parsed.ipv4_mapped or int(parsed) >> 64
+        return address
+
+
+async def read_body(visit: Visit, limit: int) -> bytes:
+    body = b""
+    async for chunk in visit.request.stream():
+        body += chunk
+        if len(body) > limit:
+            raise PageError(visit.gettext("The request is too large."), 413)
+    return body
+
+
+def _require_same_origin(visit: Visit) -> None:
+    headers = visit.request.headers
+    source = headers.get("sec-fetch-site")
+    if source != "same-origin" and (source or headers.get("origin") != visit.origin):
+        raise PageError(visit.gettext("This form was sent from another site."), 403)
+
+
+def _missing(_: object, visit: Visit) -> Response:
+    raise visit.not_found()
+
+
+def _error_page(visit: Visit, error: Exception) -> Response:
+    problem = _explained(visit, error)
+    visit.error = ""
+    response = visit.render("error", problem=problem)
+    response.status_code = problem.status
+    return response
+
+
+def _explained(visit: Visit, error: Exception) -> PageError:
+    """Returns an error in the visitor's language, without details that are not the visitor's."""
+    _ = visit.gettext
+    if isinstance(error, PageError):
+        return error
+    if isinstance(error, OutcomeUnknown):
+        return PageError(_("The ledger did not confirm this in time. It is safe to retry."), 503)
+    if isinstance(error, LEDGER_UNREACHABLE):
+        return PageError(_("The ledger is unreachable. Try again shortly."), 503)
+    if isinstance(error, DatabaseUnavailable):
+        return PageError(_("The database is unreachable. Try again shortly."), 503)
+    if isinstance(error, AccessDenied | UnknownKey):
+        return PageError(_("The ledger key that this needs has been revoked."), 403)
+    if isinstance(error, RecordRefused):
+        return PageError(_("The ledger refused this: %(code)s.", code=error.code), 409)
+    log_bug(error)
+    return PageError(_("Something went wrong on our side."), 500)

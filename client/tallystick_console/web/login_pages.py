@@ -1,0 +1,67 @@
+"""Logging in with an API key or a one-time link, and logging out."""
+
+from typing import Final
+
+from starlette.responses import Response
+
+from tallystick_console.errors import PageError
+from tallystick_console.web.site import Pages, Visit
+from tallystick_gateway.api_keys import PREFIX, hash_of
+from tallystick_gateway.logins import CONSOLE_PATH, Login, Role
+
+PAGES: Final = Pages[object]()
+
+
+@PAGES.get("/")
+def home(_: object, visit: Visit) -> Response:
+    menu = visit.site.menu(visit.viewer)
+    return visit.redirect(menu[0].path if menu else "/login")
+
+
+@PAGES.get("/login")
+def login_form(_: object, visit: Visit) -> Response:
+    return visit.render("login", is_link=False)
+
+
+@PAGES.get("/link")
+def link_form(_: object, visit: Visit) -> Response:
+    """Shows a button, so that a link preview does not use up the link."""
+    return visit.render("login", is_link=True)
+
+
+@PAGES.post("/login", form_page=login_form)
+def log_in(_: object, visit: Visit) -> Response:
+    site, secret = visit.site, visit.field("secret").removeprefix("Bearer ")
+    if secret.startswith(PREFIX):
+        login: Login | None = Login(Role.CUSTOMER, hash_of(secret))
+    else:
+        login = site.logins.redeem_link(secret.rpartition("#")[2])
+    viewer = login and site.identify(login)
+    if viewer is None:
+        message = visit.gettext("This API key or link is invalid, used or expired.")
+        raise PageError(message, 401)
+    site.logins.end(visit.session)
+    response = visit.redirect(site.menu(viewer)[0].path)
+    _set_cookie(visit, response, site.logins.start(viewer.login))
+    return response
+
+
+@PAGES.post("/logout")
+def log_out(_: object, visit: Visit) -> Response:
+    visit.site.logins.end(visit.session)
+    response = visit.redirect("/login")
+    _set_cookie(visit, response, "")
+    return response
+
+
+def _set_cookie(visit: Visit, response: Response, secret: str) -> None:
+    is_secure = visit.origin.startswith("https:")
+    response.set_cookie(
+        visit.cookie_name,
+        secret,
+        max_age=None if secret else 0,
+        path="/" if is_secure else CONSOLE_PATH,  # the prefix `__Host-` requires "/"
+        secure=is_secure,
+        httponly=True,
+        samesite="lax",  # so that a customer is logged in when it returns from a payment page
+    )

@@ -1,0 +1,250 @@
+"""A console's pages, who may open each, and what a page knows about its request.
+
+    PAGES = Pages[Console]()
+
+    @PAGES.get("/keys", Role.CUSTOMER, menu=translatable("API keys"))
+    def keys(console: Console, visit: Visit) -> Response: ...
+
+Pages block, and run in threads. A page without roles is public.
+"""
+
+import time
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field
+from datetime import date, timedelta, tzinfo
+from functools import cached_property
+from typing import Any, Final, Generic, TypeVar
+from urllib.parse import urlencode
+
+from starlette.requests import Request
+from starlette.responses import HTMLResponse, RedirectResponse, Response
+
+from tallystick import AccountId, ConnectionFailed, NoLeader, Overloaded
+from tallystick.environment import MACHINE
+from tallystick.texts.timestamps import format_instant, in_zone, start_of
+from tallystick_console.errors import PageError
+from tallystick_console.web import text
+from tallystick_gateway.api_keys import ApiKey
+from tallystick_gateway.billing.payer import Payer
+from tallystick_gateway.logins import CONSOLE_PATH, Login, Logins, Role
+
+LEDGER_UNREACHABLE: Final = (ConnectionFailed, NoLeader, Overloaded)
+_YEARS: Final = range(1971, 2200)
+_C = TypeVar("_C")
+_T = TypeVar("_T")
+
+
+@dataclass(frozen=True, slots=True)
+class Viewer:
+    """Who is logged in: a customer with its API key, a provider with its account, or staff."""
+
+    login: Login
+    name: str = ""
+    key: ApiKey | None = None
+    payer: Payer | None = None
+    account: AccountId | None = None
+
+    @property
+    def role(self) -> Role:
+        return self.login.role
+
+
+@dataclass(frozen=True, slots=True)
+class Page(Generic[_C]):
+    """A route. `menu` names it in the menu. `form_page` shows a POST's errors beside its form."""
+
+    method: str
+    path: str
+    roles: frozenset[Role]
+    handler: Callable[[_C, "Visit"], Response]
+    menu: str = ""
+    form_page: Callable[[_C, "Visit"], Response] | None = None
+
+
+class Pages(list[Page[_C]]):
+    def get(self, path: str, *roles: Role, menu: str = "") -> Callable[[_T], _T]:
+        return self._adding("GET", path, roles, menu=menu)
+
+    def post(
+        self, path: str, *roles: Role, form_page: Callable[[_C, "Visit"], Response] | None = None
+    ) -> Callable[[_T], _T]:
+        return self._adding("POST", path, roles, form_page=form_page)
+
+    def _adding(
+        self,
+        method: str,
+        path: str,
+        roles: Sequence[Role],
+        **more: Any,  # noqa: ANN401 - fields of `Page`
+    ) -> Callable[[Any], Any]:
+        def add(handler: Callable[[_C, Visit], Response]) -> object:
+            self.append(Page(method, path, frozenset(roles), handler, **more))
+            return handler
+
+        return add
+
+
+@dataclass(frozen=True, slots=True)
+class Site:
+    """What differs between the gateway's console and the auditor's.
+
+    Attributes:
+        title: The name at the top of each page.
+        zone: Defines days and months.
+        url: The public address; None to accept only localhost and IP addresses as the host.
+        logins: The links and sessions.
+        identify: Returns the viewer of a session, or None if its key or provider is gone.
+        pages: All pages but those for logging in. The first that a role may open is its home.
+        notice: A line at the top of each page.
+        is_forwarded: Whether a gateway forwards the requests. Then customers can log in.
+        values: Variables of all templates.
+    """
+
+    title: str
+    zone: tzinfo
+    url: str | None
+    logins: Logins
+    identify: Callable[[Login], Viewer | None]
+    pages: Sequence[Page[Any]]
+    notice: str = ""
+    is_forwarded: bool = False
+    values: Mapping[str, object] = field(default_factory=dict)
+
+    def menu(self, viewer: Viewer | None) -> list[Page[Any]]:
+        listed = (each for each in self.pages if each.menu)
+        return [x for x in listed if not x.roles or (viewer and viewer.role in x.roles)]
+
+
+@dataclass(frozen=True, slots=True)
+class Period:
+    """Whole days of one time zone, from `first` to `last` inclusive."""
+
+    first: date
+    last: date
+    zone: tzinfo
+
+    @property
+    def span_ns(self) -> tuple[int, int]:
+        return start_of(self.first, self.zone), start_of(self.after, self.zone)
+
+    @property
+    def before(self) -> date:
+        return self.first - timedelta(days=1)
+
+    @property
+    def after(self) -> date:
+        return self.last + timedelta(days=1)
+
+    @property
+    def days(self) -> list[date]:
+        return [self.first + timedelta(days=x) for x in range((self.after - self.first).days)]
+
+
+@dataclass
+class Visit:
+    """One request for a page. `error` is shown at the top of it."""
+
+    site: Site
+    request: Request
+    form: Mapping[str, str] = field(default_factory=dict)
+    viewer: Viewer | None = None
+    error: str = ""
+
+    @cached_property
+    def language(self) -> str:
+        chosen = self.query("lang") or self.request.cookies.get("language", "")
+        return text.choose_language(chosen, self.request.headers.get("accept-language", ""))
+
+    @property
+    def origin(self) -> str:
+        return self.site.url or f"http://{self.request.headers.get('host', '')}"
+
+    @property
+    def cookie_name(self) -> str:
+        """Browsers share cookies between the ports of a host, so the name has the port."""
+        scheme, _, host = self.origin.partition("://")
+        port = host.rpartition("]")[2].partition(":")[2]
+        return f"{'__Host-' if scheme == 'https' else ''}tallystick{port}"
+
+    @property
+    def session(self) -> str:
+        return self.request.cookies.get(self.cookie_name, "")
+
+    @property
+    def today(self) -> date:
+        return in_zone(time.time_ns(), self.site.zone).date()
+
+    @property
+    def who(self) -> Viewer:
+        """The viewer of a page that needs a login."""
+        if self.viewer is None:
+            raise self.not_found()
+        return self.viewer
+
+    def gettext(self, message: str, **values: object) -> str:
+        translated = text.translations(self.language).gettext(message)
+        return translated % values if values else translated
+
+    def not_found(self) -> PageError:
+        return PageError(self.gettext("This page does not exist, or is not yours."), 404)
+
+    def query(self, name: str) -> str:
+        return self.request.query_params.get(name, "").strip()
+
+    def field(self, name: str) -> str:
+        return self.form.get(name, "").strip()
+
+    def number(self, value: str, default: int = 0, most: int = 2**63 - 1) -> int:
+        """Parses a whole number from a query or a form."""
+        if value and not (len(value) < 40 and value.isascii() and value.isdigit()):
+            raise PageError(self.gettext("Invalid number: %(value)s.", value=value[:40]))
+        if int(value or default) > most:
+            raise PageError(self.gettext("The number must be at most %(most)s.", most=most))
+        return int(value or default)
+
+    def day(self, value: str, default: date) -> date:
+        try:
+            day = date.fromisoformat(value) if value else default
+        except ValueError:
+            day = date.min
+        if day.year not in _YEARS:
+            raise PageError(self.gettext("Invalid date: %(value)s.", value=value[:40]))
+        return day
+
+    def month(self) -> Period:
+        """Returns the month in the query, or the current one."""
+        given = self.query("month")
+        first = self.day(given and f"{given}-01", self.today).replace(day=1)
+        following = (first + timedelta(days=32)).replace(day=1)
+        return Period(first, following - timedelta(days=1), self.site.zone)
+
+    def attempt(self, read: Callable[[], _T]) -> _T | None:
+        """Reads the ledger. If it is unreachable, the page says so and shows the rest."""
+        message = self.gettext("The ledger is unreachable, so some figures are missing.")
+        try:
+            return None if self.error == message else read()
+        except LEDGER_UNREACHABLE:
+            self.error = self.error or message
+            return None
+
+    def url(self, path: str = "", **query: object) -> str:
+        """Returns the address of a page. Without a path, changes the current page's query."""
+        if not path:
+            path = self.request.scope["path"].removeprefix(CONSOLE_PATH)
+            query = {**self.request.query_params, "done": "", "lang": "", **query}
+        encoded = urlencode({name: value for name, value in query.items() if value})
+        return f"{CONSOLE_PATH}{path}{'?' if encoded else ''}{encoded}"
+
+    def redirect(self, path: str, **query: object) -> Response:
+        return RedirectResponse(self.url(path, **query), 303)
+
+    def render(self, template: str, /, **values: object) -> Response:
+        site = self.site
+
+        def when(at_ns: int, form: str = "%Y-%m-%d %H:%M:%S") -> str:
+            return format_instant(at_ns, site.zone, form)
+
+        page = text.templates(self.language).get_template(f"{template}.html")
+        shared = {"visit": self, "site": site, "viewer": self.viewer, "url": self.url, "when": when}
+        shared |= {"languages": text.LANGUAGES, "nonce": MACHINE.random_bytes(16).hex()}
+        return HTMLResponse(page.render({**site.values, **shared, **values}))
