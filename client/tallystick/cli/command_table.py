@@ -47,6 +47,9 @@ OWN: Final[Panels] = {
             "Sell access to a model server, billed per token.",
             "gateway",
         ),
+        "console": Entry(
+            "tallystick_console.commands:app", "Log in to a gateway's web console.", "console"
+        ),
         "principal": _own("principal:app", "Register companies, people and services."),
         "unit": _own("unit:app", "Register currencies and tokens."),
         "account": _own("account:app", "Open, show, freeze and close accounts."),
@@ -57,6 +60,11 @@ OWN: Final[Panels] = {
         "issue": _own("payments:issue_app", "Issue new units."),
         "burn": _own("payments:burn_app", "Destroy units you issued."),
         "credit": _own("payments:credit_app", "Set an account's credit limit."),
+        "top-up": Entry(
+            "tallystick_gateway.cli.top_up:app",
+            "Credit customers for payments made outside the ledger.",
+            "gateway",
+        ),
         "refund": _own("corrections:refund_app", "Refund a payment that you received."),
         "dispute": _own("corrections:dispute_app", "Dispute a payment, or respond to a dispute."),
         "exchange": _own("exchange:app", "Swap one unit for another at a quoted rate."),

@@ -21,7 +21,7 @@ def backup(
     directory: Directory = DIRECTORY,
     as_json: JsonOption = False,
 ) -> None:
-    """Back up the API keys, customers and providers. The gateway may be running."""
+    """Back up the API keys, customers, providers and top-ups. The gateway may be running."""
     maintenance.back_up(keys_in(directory).database, file)
     headline = f"Wrote {file}. A restore also needs the database's secret: keep that elsewhere."
     Report({"file": str(file)}, headline).print(as_json=as_json)

@@ -3,10 +3,14 @@
 import asyncio
 import hmac
 import re
+import time
 from collections.abc import Awaitable, Callable
 from typing import Final, TypeVar
 
+from pydantic import StrictInt
+
 from tallystick import (
+    AccountId,
     InvalidArgument,
     MandateId,
     PrincipalId,
@@ -22,6 +26,9 @@ from tallystick_gateway.api_keys import Restrictions, hash_of
 from tallystick_gateway.errors import (
     ApiError,
     ConfigurationError,
+    CreditConflict,
+    CreditFailed,
+    CreditPending,
     DatabaseUnavailable,
     NameTaken,
     NotFound,
@@ -29,10 +36,13 @@ from tallystick_gateway.errors import (
 )
 from tallystick_gateway.http.exchange import Exchange
 from tallystick_gateway.json_codec import Json, JsonLimits, dumps, parse_request
+from tallystick_gateway.logins import LINK_LIFE_S, Logins, Role, origin_of, staff_login
 from tallystick_gateway.providers import Id, Members, ProviderFile
 from tallystick_gateway.service import Service
 from tallystick_gateway.settings import Name
 from tallystick_gateway.store.encryption import from_environment
+from tallystick_gateway.top_up import TopUps, new_batch_id
+from tallystick_gateway.top_up.service import account_of, require_outside_source
 
 TOKEN_VARIABLE: Final = "TALLYSTICK_GATEWAY_ADMIN_TOKEN"  # noqa: S105 - its name
 _PATH: Final = re.compile(r"/admin/v1/([a-z]+)(?:/([\w.-]{1,64}))?(/[a-z]+)?", re.ASCII)
@@ -57,6 +67,27 @@ class _KeyChange(Restrictions):
     discount: str | None = None
 
 
+class _NewCredit(Section):
+    source: str
+    payment_id: str
+    account: str
+    amount: str
+    note: str = ""
+
+
+class _NewCodes(Section):
+    amount: str
+    count: StrictInt = 1
+    expires_at: StrictInt = 0
+    note: str = ""
+    batch_id: str | None = None
+
+
+class _NewLink(Section):
+    role: Role
+    provider: Name | None = None
+
+
 class AdminApi:
     def __init__(self, service: Service) -> None:
         """Raises ConfigurationError if the token is too short."""
@@ -77,6 +108,10 @@ class AdminApi:
             "GET providers": self._list_providers,
             "POST providers": self._add_provider,
             "DELETE providers/NAME": self._remove_provider,
+            "GET credits": self._list_credits,
+            "POST credits": self._add_credit,
+            "POST codes": self._add_codes,
+            "POST links": self._add_link,
         }
 
     async def handle(self, exchange: Exchange) -> None:
@@ -185,6 +220,48 @@ class AdminApi:
         await asyncio.to_thread(Members(self._keys.database).remove, name)
         return {"name": name}
 
+    @property
+    def _top_ups(self) -> TopUps:
+        return TopUps(self._service.holds.client, self._keys.database, self._service.settings)
+
+    async def _account(self, customer: str) -> AccountId:
+        account = await asyncio.to_thread(account_of, self._keys.database, customer)
+        if account is None:
+            raise NotFound(f"Customer {customer[:64]!r} not found. Expected a name or account id.")
+        return account
+
+    async def _list_credits(self, exchange: Exchange, _: str) -> Json:
+        top_ups, size = self._top_ups, exchange.number("limit", 100, 1_000)
+        customer, before = exchange.query("account"), exchange.number("cursor", 0, 2**63 - 1)
+        account = await self._account(customer) if customer else None
+        found = await top_ups.credits(account, limit=size, before=before or None)
+        items = [top_ups.describe(x) | {"cursor": str(x.created_at_ns)} for x in found]
+        return _page(items, "cursor", size)
+
+    async def _add_credit(self, exchange: Exchange, _: str) -> Json:
+        given, top_ups = await self._body(exchange, _NewCredit), self._top_ups
+        require_outside_source(given.source)
+        account, amount = await self._account(given.account), top_ups.read_amount(given.amount)
+        credit = await top_ups.credit(given.source, given.payment_id, account, amount, given.note)
+        return top_ups.describe(credit) | {"is_new": credit.is_new}
+
+    async def _add_codes(self, exchange: Exchange, _: str) -> Json:
+        given, top_ups = await self._body(exchange, _NewCodes), self._top_ups
+        amount, batch_id = top_ups.read_amount(given.amount), given.batch_id or new_batch_id()
+        codes = await top_ups.create_codes(
+            amount, given.count, expires_at=given.expires_at, note=given.note, batch_id=batch_id
+        )
+        return {"batch_id": batch_id, "codes": codes}
+
+    async def _add_link(self, exchange: Exchange, _: str) -> Json:
+        given, settings = await self._body(exchange, _NewLink), self._service.settings
+        database, origin = self._keys.database, origin_of(settings)
+        arguments = database, settings, given.role, given.provider or ""
+        login = await asyncio.to_thread(staff_login, *arguments)
+        expires_at = int(time.time()) + LINK_LIFE_S
+        url = await asyncio.to_thread(Logins(database).create_link, origin, login)
+        return {"url": url, "expires_at": expires_at}
+
 
 def _restrictions(given: Restrictions) -> Restrictions:
     names = {*Restrictions.model_fields}
@@ -204,7 +281,11 @@ def _page(items: list[Json], key: str, size: int) -> Json:
 
 
 def _api_error(error: TallystickError) -> ApiError:
+    if isinstance(error, CreditPending):
+        return ApiError(503, error.code.lower(), error.message, headers={"retry-after": "30"})
     for kind, status, code in (
+        (CreditConflict, 409, "credit_conflict"),
+        (CreditFailed, 400, "credit_failed"),
         (NotFound, 404, "not_found"),
         (NameTaken, 409, "name_taken"),
         (ConfigurationError, 400, "invalid_value"),

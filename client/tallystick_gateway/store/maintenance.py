@@ -1,5 +1,6 @@
 """Backs up and restores a gateway's database, and rotates its secret."""
 
+import shutil
 import tempfile
 from contextlib import closing
 from pathlib import Path
@@ -62,7 +63,15 @@ def restore(database: Database, path: Path) -> None:
     """
     if not path.is_file() or not path.stat().st_size:
         raise ConfigurationError(f"{path} is not a backup of a gateway's database.")
-    copy = Database(database.directory, file=path)
+    with tempfile.TemporaryDirectory() as folder:  # opening the backup itself would migrate it
+        for suffix in ("", "-wal"):
+            if (part := Path(f"{path}{suffix}")).exists():
+                shutil.copyfile(part, Path(folder, SQLITE_FILE + suffix))
+        with closing(Database(database.directory, file=Path(folder, SQLITE_FILE))) as copy:
+            _restore(database, copy)
+
+
+def _restore(database: Database, copy: Database) -> None:
     with database.change() as change, copy.connect() as source:
         target = change.connection
         tables = API_KEYS, PROVIDERS, *_TOP_UPS
@@ -74,7 +83,6 @@ def restore(database: Database, path: Path) -> None:
         _copy(source, target)
         # Past both revisions, so that running gateways notice.
         target.execute(STATE.update().values(revision=STATE.c.revision + change.revision))
-    copy.close()
 
 
 def rotate_secret(database: Database) -> int:

@@ -117,6 +117,10 @@ class Codes:
                 raise NotFound(f"Batch {batch_id} not found.")
 
 
+def new_batch_id() -> str:
+    return MACHINE.random_bytes(8).hex()
+
+
 def _new_code() -> str:
     number = int.from_bytes(MACHINE.random_bytes(16))
     text = "".join(_ALPHABET[number >> shift & 31] for shift in range(0, 128, 5))

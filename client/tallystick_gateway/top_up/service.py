@@ -12,10 +12,12 @@ The ledger forgets idempotency keys, so they are only a second line of defense. 
 
 import asyncio
 import logging
-from contextlib import suppress
+import re
 from dataclasses import dataclass, replace
 from typing import Final
 from urllib.parse import parse_qsl, urlencode, urlsplit
+
+from sqlalchemy import select
 
 from tallystick import (
     AccountId,
@@ -32,7 +34,6 @@ from tallystick import (
     TallystickError,
 )
 from tallystick.building.references import reference_number
-from tallystick.environment import MACHINE
 from tallystick.profile import load_signer
 from tallystick.texts.amounts import parse_amount
 from tallystick_gateway.errors import (
@@ -46,7 +47,8 @@ from tallystick_gateway.errors import (
 from tallystick_gateway.json_codec import Json
 from tallystick_gateway.settings import PaymentLink, Settings
 from tallystick_gateway.store.database import Database
-from tallystick_gateway.top_up.codes import CODE_SOURCE, CodeBatch, Codes
+from tallystick_gateway.store.schema import CUSTOMERS
+from tallystick_gateway.top_up.codes import CODE_SOURCE, CodeBatch, Codes, new_batch_id
 from tallystick_gateway.top_up.float_account import FloatHistory
 from tallystick_gateway.top_up.payments import Credit, Payments, require_amount
 from tallystick_ledger.codes import Code
@@ -134,13 +136,17 @@ class TopUps:
         """Completes the pending payments that it can, oldest first, and returns their number."""
         count = 0
         for credit in await asyncio.to_thread(self._payments.open):
-            with suppress(FloatExhausted, CreditConflict, CreditFailed):
-                try:
-                    count += not credit.failure and bool(await self._complete(credit))
-                except CreditPending as error:
-                    if not isinstance(error.__cause__, RecordRefused | None):
-                        _log.warning("%s", error.message)
-                        break  # the ledger is unreachable, for the others too
+            if credit.failure:
+                continue
+            try:
+                await self._complete(credit)
+                count += 1
+            except FloatExhausted:
+                continue  # a smaller one may fit
+            except (CreditPending, CreditConflict, CreditFailed) as error:
+                _log.warning("%s", error.message)
+                if not isinstance(error.__cause__, RecordRefused | None):
+                    break  # the ledger is unreachable, for the others too
         return count
 
     async def redeem(self, code: str, account: AccountId) -> Credit:
@@ -171,7 +177,7 @@ class TopUps:
             InvalidArgument: An argument is out of range.
             NameTaken: A batch has this id already.
         """
-        batch_id = MACHINE.random_bytes(8).hex() if batch_id is None else batch_id
+        batch_id = new_batch_id() if batch_id is None else batch_id
         values = amount, count, expires_at, note, batch_id
         return await asyncio.to_thread(self._codes.create, *values)
 
@@ -312,6 +318,27 @@ def payment_url(link: PaymentLink, account: AccountId) -> str:
     parts = urlsplit(link.url)
     query = dict(parse_qsl(parts.query)) | {"client_reference_id": account.hex()}
     return parts._replace(query=urlencode(query)).geturl()
+
+
+def account_of(database: Database, customer: str) -> AccountId | None:
+    """Returns the account with this id, or that of the customer with this name. Blocks.
+
+    Raises:
+        InvalidArgument: Several customers have the name.
+    """
+    if re.fullmatch("[0-9a-fA-F]{32}", customer):
+        return AccountId(bytes.fromhex(customer))
+    with database.connect() as connection:
+        query = select(CUSTOMERS.c.account).where(CUSTOMERS.c.name == customer)
+        found = connection.scalars(query).all() if customer.isprintable() else ()
+    if len(found) > 1:
+        raise InvalidArgument(f"Several customers are named {customer}. Pass the account's id.")
+    return AccountId(bytes.fromhex(found[0])) if found else None
+
+
+def require_outside_source(source: str) -> None:
+    if source == CODE_SOURCE:
+        raise InvalidArgument(f"Invalid source: {source}. It is reserved for redemption codes.")
 
 
 def _exhausted(*, is_empty: bool) -> FloatExhausted:

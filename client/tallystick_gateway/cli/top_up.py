@@ -1,0 +1,207 @@
+"""`tallystick top-up`: sets up the float, and credits customers for outside payments."""
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from pathlib import Path
+from typing import Annotated, Final, TypeVar
+
+import typer
+
+from tallystick import AsyncClient, ConfigurationError, InvalidArgument
+from tallystick.cli.support.formatting import counted
+from tallystick.cli.support.options import JsonOption, Options
+from tallystick.cli.support.output import Report, Table
+from tallystick.cli.support.report_period import FromOption, ToOption, ZoneOption, period_of
+from tallystick.profile import find_profile, load_signer
+from tallystick.statements.csv_files import write_rows
+from tallystick.texts.address_book import AccountEntry, load_book
+from tallystick.texts.amounts import parse_amount
+from tallystick.texts.text_files import read_text, write_text
+from tallystick.texts.timestamps import format_instant, parse_instant
+from tallystick_gateway.cli.shared import DIRECTORY, NS_PER_S, Directory, keys_in
+from tallystick_gateway.replicas import is_replica
+from tallystick_gateway.settings import FILE_NAME, Settings, toml_section
+from tallystick_gateway.top_up import MAX_CODES, Credit, TopUps, new_batch_id, open_float
+from tallystick_gateway.top_up.service import account_of, require_outside_source
+
+_T = TypeVar("_T")
+_PAGE: Final = 5_000
+_COLUMNS: Final = "time source payment_id account amount unit status sequence note failure"
+_Amount = Annotated[str, typer.Argument(help="In the gateway's unit, such as 20 or '12.50 USD'.")]
+_Note = Annotated[str, typer.Option(help="A note for your own records.")]
+
+app = typer.Typer(no_args_is_help=True)
+
+
+def _run(directory: Path, work: Callable[[TopUps], Awaitable[_T]]) -> _T:
+    database, settings = keys_in(directory).database, Settings.load(directory)
+
+    async def run() -> _T:
+        key = settings.file(settings.key)
+        async with AsyncClient.from_profile(settings.profile, key=key) as client:
+            return await work(TopUps(client, database, settings))
+
+    return asyncio.run(run())
+
+
+@app.command()
+def init(
+    options: Options,
+    daily: Annotated[str, typer.Option(help="The most that the float pays in a day (UTC).")],
+    directory: Directory = DIRECTORY,
+) -> None:
+    """Open the float. Requires the OWNER key (-k) of a principal that owns nothing else."""
+    keys_in(directory)
+    settings, file = Settings.load(directory), directory / FILE_NAME
+    if settings.top_up or is_replica(directory):
+        raise ConfigurationError(f"{directory} already has a float, or is a replica.")
+    with options.session(sends=True) as opened:
+        client, book, unit = opened.client, opened.book, settings.unit
+        measure = opened.registered(book.unit(unit))
+        limit = parse_amount(daily, {unit: measure.exponent if measure else 0}, unit=unit).steps
+        seller = load_signer(settings.file(settings.key), client.genesis).principal
+        issues = client.accounts.get(book.unit(unit).hex()) is not None  # its issuance account
+        if issues or client.principal == seller:
+            raise InvalidArgument(
+                "The float's key could spend all the money of the seller or the issuer.",
+                advice="Register a principal for the float alone, and pass its key with -k.",
+            )
+        top_up = open_float(client, directory, owner=client.signer, unit=unit, daily_limit=limit)
+        section = toml_section("top_up", {"account": top_up.account, "key": str(top_up.key)})
+        text = "\n".join([read_text(file).rstrip("\n"), *section, ""])
+        write_text(file, text, mode=file.stat().st_mode & 0o777)
+        name = top_up.account if f"float.{unit}" in book.accounts else f"float.{unit}"
+        if name != top_up.account:
+            book.accounts[name] = AccountEntry(book.account(top_up.account), unit)
+            book.save()
+    options.report(
+        {"account": top_up.account},
+        f"Opened the float {name}. Next: issue or transfer money to it, and restart the gateway.",
+    )
+
+
+@app.command()
+def credit(
+    customer: Annotated[str, typer.Argument(help="A customer's name, or an account's name or id.")],
+    amount: _Amount,
+    payment_id: Annotated[str, typer.Option("--id", help="The payment's id at its source.")],
+    source: Annotated[str, typer.Option(help="Who took the payment, such as alipay.")] = "bank",
+    note: _Note = "",
+    directory: Directory = DIRECTORY,
+    as_json: JsonOption = False,
+) -> None:
+    """Credit a payment. Repeating the command with the same --source and --id is safe."""
+    require_outside_source(source)
+    database, profile = keys_in(directory).database, find_profile(Settings.load(directory).profile)
+    book = load_book(Path() if profile is None else profile.parent)
+    account = account_of(database, customer) or book.account(customer)
+
+    async def work(top_ups: TopUps) -> Report:
+        made = await top_ups.credit(source, payment_id, account, top_ups.read_amount(amount), note)
+        data = top_ups.describe(made)
+        return Report(
+            data | {"is_new": made.is_new},
+            f"{'Credited' if made.is_new else 'Credited once, for an earlier request:'} "
+            f"{data['amount']} {data['unit']} to {customer}; sequence number {made.sequence}.",
+        )
+
+    _run(directory, work).print(as_json=as_json)
+
+
+@app.command()
+def codes(
+    amount: _Amount,
+    count: Annotated[int, typer.Option(min=1, max=MAX_CODES, help="The number of codes.")] = 1,
+    expires: Annotated[str, typer.Option(help="When they expire, such as 2030-01-31.")] = "never",
+    batch: Annotated[str, typer.Option(help="A name for the batch. Default: a random one.")] = "",
+    note: _Note = "",
+    directory: Directory = DIRECTORY,
+    as_json: JsonOption = False,
+) -> None:
+    """Print new redemption codes, one per line. They cannot be shown again."""
+    expires_at = 0 if expires == "never" else max(1, parse_instant(expires) // NS_PER_S)
+    batch = batch or new_batch_id()
+    made = _run(
+        directory,
+        lambda x: x.create_codes(
+            x.read_amount(amount), count, expires_at=expires_at, note=note, batch_id=batch
+        ),
+    )
+    if as_json:
+        Report({"batch_id": batch, "codes": made}, "").print(as_json=True)
+    else:
+        typer.echo("\n".join(made))
+        typer.echo(f"Created the batch {batch}. Its codes are not stored.", err=True)
+
+
+@app.command()
+def revoke(
+    batch: Annotated[str, typer.Argument(help="The batch's name.")],
+    directory: Directory = DIRECTORY,
+    as_json: JsonOption = False,
+) -> None:
+    """Revoke the unused codes of a batch."""
+    _run(directory, lambda top_ups: top_ups.revoke_batch(batch))
+    Report({"batch_id": batch}, f"Revoked the unused codes of {batch}.").print(as_json=as_json)
+
+
+@app.command()
+def retry(directory: Directory = DIRECTORY, as_json: JsonOption = False) -> None:
+    """Complete pending payments now. A running console does this by itself."""
+
+    async def work(top_ups: TopUps) -> Report:
+        done, left = await top_ups.retry_pending(), (await top_ups.float_status()).pending_count
+        summary = f"Credited {counted(done, 'payment')}; {left:,} still pending."
+        return Report({"credited": done, "pending": left}, summary)
+
+    _run(directory, work).print(as_json=as_json)
+
+
+@app.command("list")
+def list_credits(
+    source: Annotated[str, typer.Option(help="Only payments from this source.")] = "",
+    start: FromOption = "",
+    end: ToOption = "",
+    zone: ZoneOption = "UTC",
+    csv: Annotated[Path | None, typer.Option(help="Write the payments to this CSV file.")] = None,
+    directory: Directory = DIRECTORY,
+    as_json: JsonOption = False,
+) -> None:
+    """List payments, newest first, with their total and the state of the float."""
+    period = period_of(start, end, zone)
+
+    async def work(top_ups: TopUps) -> Report:
+        found: list[Credit] = []
+        before = min(period.to_ns, 2**63 - 1)
+        while before > period.from_ns and (
+            page := await top_ups.credits(limit=_PAGE, before=before)
+        ):
+            found += [
+                x for x in page if x.created_at_ns >= period.from_ns and source in {"", x.source}
+            ]
+            before = page[-1].created_at_ns
+        rows = [
+            top_ups.describe(x) | {"time": format_instant(x.created_at_ns, period.zone)}
+            for x in found
+        ]
+        if csv:
+            write_rows(csv, _COLUMNS.split(), rows)
+        status = await top_ups.float_status()
+        amounts = {
+            "credited": sum(x.amount for x in found if x.sequence),
+            "pending": status.pending_amount,
+            "float_available": status.available,
+            "daily_remaining": status.daily_remaining,
+        }
+        totals = {name: None if x is None else top_ups.decimal(x) for name, x in amounts.items()}
+        shown = "time", "source", "payment_id", "account", "amount>", "status", "failure"
+        cells = [[row[x.rstrip(">")] or "" for x in shown] for row in ([] if csv else rows)]
+        return Report(
+            {"credits": rows, **totals, "failed": status.failed_count},
+            f"{counted(len(rows), 'payment')}{f', written to {csv}' if csv else ''}. "
+            f"Failed, at any time: {status.failed_count:,}.",
+            [(name.replace("_", " "), text or "no limit") for name, text in totals.items()],
+            Table([x.replace("_", " ") for x in shown], cells),
+        )
+
+    _run(directory, work).print(as_json=as_json)
