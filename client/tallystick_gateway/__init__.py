@@ -9,8 +9,9 @@ manual.
 Imports run downwards through this list:
 
     commands, cli/, server, litellm_hook       entry points
-    workers, recovery, replicas                processes, and how they start
-    housekeeping, reload                       periodic work
+    workers, console_process                   processes
+    recovery, replicas                         how they start
+    housekeeping, reload, live_status          periodic work
     http/                                      connections, endpoints, and the relay of each call
     setup, joining, administration             adds gateways, providers and customers
     service, routing/, paid_call, x402         chooses an upstream, and holds the money for it

@@ -14,11 +14,18 @@ from tallystick_gateway.cli import database, hub, keys, shared
 from tallystick_gateway.cli.shared import DIRECTORY, Directory
 from tallystick_gateway.server import LOG_FORMAT
 from tallystick_gateway.server import run as run_gateway
-from tallystick_gateway.settings import FILE_NAME, Name, Settings, commission_rate
+from tallystick_gateway.settings import FILE_NAME, Console, Name, Settings, commission_rate
 
 app = typer.Typer(
     no_args_is_help=True, help="Sell model servers through OpenAI's and Anthropic's APIs."
 )
+
+_ConsoleUrl = Annotated[
+    str | None, typer.Option(help="The console's public address, such as https://ai.example.com.")
+]
+_TimeZone = Annotated[
+    str | None, typer.Option(help="The time zone of the console's days. Default: UTC.")
+]
 
 
 class _Options(Section):
@@ -54,6 +61,9 @@ def init(
             "service or container needs no other files.",
         ),
     ] = False,
+    console: Annotated[bool, typer.Option("--console", help="Serve the web console.")] = False,
+    console_url: _ConsoleUrl = None,
+    time_zone: _TimeZone = None,
 ) -> None:
     """Create a gateway with its own account. Requires the provider's OWNER key (-k)."""
     routes = {}
@@ -63,6 +73,8 @@ def init(
         raise InvalidArgument("Pass --upstream, or only --commission for a hub without a server.")
     commission_rate(commission or "0")
     checked(_Options, {"listen": listen, "metrics": metrics, "name": name}, "The options")
+    given = {x: value for x, value in (("url", console_url), ("time_zone", time_zone)) if value}
+    pages = checked(Console, given, "The options") if console or given else None
     with options.session(sends=True) as opened:
         if standalone and not (directory / FILE_NAME).exists():  # `open_gateway` reports that
             file = find_profile(options.profile)
@@ -83,6 +95,7 @@ def init(
             metrics=metrics,
             name=name,
             commission=commission,
+            console=pages,
         )
         setup.note_account(opened.book, settings)
     options.report(

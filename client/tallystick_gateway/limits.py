@@ -100,6 +100,28 @@ MAX_READS_PER_MINUTE: Final = 120
 MAX_SEARCHED_RECORDS: Final = 4_000
 HISTORY_PAGE_RECORDS: Final = 200
 
+# --- The console
+
+# Its forms and Stripe's events are far smaller.
+MAX_CONSOLE_BODY_BYTES: Final = 256 << 10
+# Requests that one worker forwards at a time, in all and for one IP address.
+MAX_CONSOLE_REQUESTS: Final = 256
+MAX_CONSOLE_REQUESTS_EACH: Final = 64
+# How long the console may be silent. A request also waits for it to start.
+CONSOLE_TIMEOUT_S: Final = 60.0
+# The pause before a restart. Each start takes a second of CPU time.
+CONSOLE_RESTART_S: Final = 3.0
+# How often a worker publishes what has changed, and how long a dead worker stays listed.
+STATUS_EVERY_S: Final = 1.0
+WORKER_STATUS_LIFE_S: Final = 60
+# How often servers are probed and rate cards read for the console. The result is large, so it is
+# rarely written unless it changes.
+CATALOG_REFRESH_S: Final = 15.0
+CATALOG_STATUS_LIFE_S: Final = 1_200
+# The uncharged calls that are kept for the operator. The log has all of them.
+MAX_UNCHARGED: Final = 1_000
+UNCHARGED_LIFE_S: Final = 30 * 86_400
+
 # --- Counting
 
 # After a disconnect, the upstream response is read this much longer for its final usage.

@@ -93,7 +93,8 @@ class PaidCall:
         """Charges for the call's usage, and releases the rest of its hold. If the usage is None,
         the call is free.
         """
-        charge, model = await self.hold.settle(used), self.request.model
+        model = self.request.model
+        charge = await self.hold.settle(used, model)
         if used is not None:
             self._metrics.charged(model, used, charge.loss)
         if charge.loss:

@@ -34,11 +34,13 @@ from tallystick_gateway.billing.hold_journal import Journal
 from tallystick_gateway.billing.holds import Holds
 from tallystick_gateway.billing.payer import Payee
 from tallystick_gateway.billing.pricing import Quotes, RateCards
+from tallystick_gateway.console_process import open_console
 from tallystick_gateway.directory import journal_path, lock_directory
 from tallystick_gateway.errors import ConfigurationError, DatabaseUnavailable
 from tallystick_gateway.housekeeping import Housekeeping
 from tallystick_gateway.http.app import Application
 from tallystick_gateway.http.connection_limits import Connection, IdleConnections
+from tallystick_gateway.live_status import Publisher
 from tallystick_gateway.recovery import recover
 from tallystick_gateway.reload import Reloader
 from tallystick_gateway.routing.catalog import Catalog, Provider
@@ -94,14 +96,21 @@ class Gateway:
             upstreams = Upstreams()
             stack.push_async_callback(upstreams.close)
             settings, worker, releases = self.settings, self._worker, self._releases_strangers
+            console = None
+            if settings.console is not None and worker.socket is None:
+                console = await stack.enter_async_context(open_console(settings))
             service = await open_service(stack, settings, upstreams, worker, releases=releases)
-            application = Application(service, upstreams)
+            application = Application(
+                service, upstreams, console.path if console else worker.console
+            )
             stack.push_async_callback(application.close)
             idle = IdleConnections(_idle_capacity(self.settings))
             _run_in_background(stack, idle.expire())
             server = _Server(self.settings, application, idle)
             self.url = server.start(worker.socket)
             stack.push_async_callback(server.stop)
+            if console is not None:
+                console.start(self.url)
             if worker.socket is not None:
                 scraped = metrics.serving("127.0.0.1:0", service.metrics.registry)
                 report(metrics_port=stack.enter_context(scraped) if settings.metrics else 0)
@@ -164,6 +173,9 @@ async def open_service(
     syncs = database.is_remote and worker.index == 0
     reloader = Reloader(service, worker.file_settings, syncs_replicas=syncs)
     await reloader.start()
+    publisher = settings.console and upstreams and Publisher(service, upstreams, worker.index)
+    if publisher:
+        stack.push_async_callback(publisher.close)  # after the last charges
     stack.push_async_callback(holds.close)
     await recover(service, is_first=worker.is_first, releases=releases)
     gauge = service.metrics.gauge
@@ -178,7 +190,12 @@ async def open_service(
     publishes = worker.index == 0 and not replicas.is_replica(directory)
     housekeeping = Housekeeping(service, collects=worker.index == 0, publishes=publishes)
     await housekeeping.start()
-    jobs = reloader.run, service.monitor.run, housekeeping.run
+    jobs = (
+        reloader.run,
+        service.monitor.run,
+        housekeeping.run,
+        *([publisher.run] if publisher else []),
+    )
     for job in (*jobs, state.poll_forever, state.write_conversations):
         _run_in_background(stack, job())
     return service
@@ -276,7 +293,8 @@ def _idle_capacity(settings: Settings) -> int:
     """Returns how many idle connections the open file limit allows, after reserving two file
     descriptors per call.
     """
-    for_calls = 2 * settings.max_calls + limits.OWN_FILES
+    forwarded = limits.MAX_CONSOLE_REQUESTS if settings.console else 0
+    for_calls = 2 * (settings.max_calls + forwarded) + limits.OWN_FILES
     allowed = allow_files(for_calls + 2 * limits.MAX_IDLE_CONNECTIONS)
     return min(limits.MAX_IDLE_CONNECTIONS, max(allowed - for_calls, allowed // 4))
 

@@ -35,7 +35,7 @@ from tallystick_gateway.billing.payer import Payer
 from tallystick_gateway.directory import lock_directory
 from tallystick_gateway.errors import ConfigurationError
 from tallystick_gateway.joining import publish_fee_card
-from tallystick_gateway.settings import FILE_NAME, Route, Settings, as_toml
+from tallystick_gateway.settings import FILE_NAME, Console, Route, Settings, as_toml
 
 METER_KEY: Final = "meter.key"
 PRICE_KEY: Final = "price.key"
@@ -55,6 +55,7 @@ def open_gateway(
     metrics: str | None = None,
     name: str = "default",
     commission: str | None = None,
+    console: Console | None = None,
 ) -> Settings:
     """Creates the directory of a new gateway, with its account, its keys and `gateway.toml`.
 
@@ -70,6 +71,7 @@ def open_gateway(
         name: The provider's name in responses.
         commission: What other providers must pay to join, in percent. A hub that sets it needs no
             routes of its own.
+        console: The web console; None for no console.
 
     Raises:
         ConfigurationError: There is a gateway already, or a setting is wrong.
@@ -101,6 +103,7 @@ def open_gateway(
         routes=dict(routes),
         name=name,
         commission=commission,
+        console=console,
     )
     publish_fee_card(client, unit, commission or "0", owner=owner)
     register_names(client, settings, owner)

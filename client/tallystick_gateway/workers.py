@@ -13,7 +13,7 @@ import sys
 import threading
 import urllib.request
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, suppress
+from contextlib import AsyncExitStack, suppress
 from dataclasses import dataclass, replace
 from typing import Final
 
@@ -24,6 +24,7 @@ from pydantic import TypeAdapter
 from tallystick import TallystickError
 from tallystick.texts.settings_files import listen
 from tallystick_gateway import limits, metrics
+from tallystick_gateway.console_process import open_console
 from tallystick_gateway.directory import lock_directory
 from tallystick_gateway.errors import ConfigurationError
 from tallystick_gateway.settings import Settings
@@ -47,6 +48,7 @@ class Worker:
         socket: The descriptor of the supervisor's listening socket; None without a supervisor.
         is_first: Whether no other worker has started yet.
         file_settings: What `gateway.toml` said when the supervisor started.
+        console: The path of the console's socket; empty without a console.
     """
 
     index: int = 0
@@ -54,6 +56,7 @@ class Worker:
     socket: int | None = None
     is_first: bool = True
     file_settings: Settings | None = None
+    console: str = ""
 
 
 _ORDERS: Final = TypeAdapter(tuple[Settings, Worker, bool])
@@ -75,17 +78,28 @@ class Supervisor:
             ConfigurationError: The gateway cannot start.
         """
         settings = self._settings
-        with ExitStack() as stack:
+        async with AsyncExitStack() as stack:
             lock = lock_directory(settings.directory, was_moved=self._releases_strangers)
             stack.callback(os.close, lock)
             listening, url = listen(settings.listen, "The gateway", LISTEN_ADVICE)
             self._descriptors = lock, stack.enter_context(listening).fileno()
             if settings.metrics is not None:
                 stack.enter_context(metrics.serving(settings.metrics, self._metrics.registry))
-            first = Worker(0, self._count, listening.fileno())
+            console = None
+            if settings.console is not None:
+                console = await stack.enter_async_context(open_console(settings))
+            first = Worker(
+                0, self._count, listening.fileno(), console=console.path if console else ""
+            )
             with suppress(TallystickError):  # the settings came from Python
                 first = replace(first, file_settings=Settings.load(settings.directory))
-            announce = (lambda: ready(f"{url}/v1")) if ready else (lambda: None)
+
+            def announce() -> None:
+                if console:
+                    console.start(url)
+                if ready:
+                    ready(f"{url}/v1")
+
             work = asyncio.create_task(self._supervise(first, announce))
             stopped = asyncio.create_task(stop.wait())
             await asyncio.wait([work, stopped], return_when=asyncio.FIRST_COMPLETED)

@@ -1,12 +1,12 @@
 """Keys that a customer creates never have more rights than their parent."""
 
-import asyncio
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import replace
 
 import pytest
 from tests.gateway.conftest import HELLO
+from tests.gateway.test_hub import eventually
 
 from tallystick import AccountId, InvalidArgument, PrincipalId, Signer, SigningKey
 from tallystick_gateway import ApiKeys, Gateway, Payer, Restrictions, limits
@@ -121,6 +121,8 @@ async def test_family_shares_the_limits_of_a_running_gateway(place, monkeypatch)
 
         keys.revoke("ann")
         keys.make("ann", keys.payer_of("ann"))  # deletes the parent's row before the next poll
-        async with asyncio.timeout(20):
-            while (await place.post(gateway, "models", None, **child)).status != 401:  # noqa: ASYNC110
-                await asyncio.sleep(0.05)
+
+        async def is_refused():
+            return (await place.post(gateway, "models", None, **child)).status == 401
+
+        await eventually(is_refused)

@@ -63,6 +63,8 @@ class OpenHold:
         more_output: The tokens of the latest `more` line after it.
         account: The account that is paid, in hexadecimal; empty for the gateway's own.
         is_unverified: Whether the id comes from an x402 payment that has not been verified yet.
+        model: The model of a call that has ended. Only in memory.
+        cost: Its cost in minor units. Only in memory.
     """
 
     until_ns: int = 0
@@ -71,6 +73,8 @@ class OpenHold:
     more_output: int = 0
     account: str = ""
     is_unverified: bool = False
+    model: str | None = None
+    cost: int | None = None
 
     @property
     def used(self) -> Used | None:

@@ -23,6 +23,7 @@ Charges run as background tasks. A caller waits a limited time for the receipt.
 import asyncio
 import logging
 import time
+from collections import deque
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -164,16 +165,19 @@ class Hold:
         """The call's usage as last written to the journal."""
         return self._holds.journal.open_holds[self.id].used
 
-    async def settle(self, used: Used | None) -> Charge:
+    async def settle(self, used: Used | None, model: str | None = None) -> Charge:
         """Captures the cost of `used`, up to the hold's amount, and releases the rest. If `used` is
         None, the call is free.
         """
         if used is not None:
+            entry = self._holds.journal.open_holds[self.id]
+            entry.model = model
             try:
                 amount, served = self._pricing.bill(used.usage, self._created_at_ns)
             except TallystickError as error:  # a rate card with a gap in a finer meter or a band
                 self._holds.count_uncharged(self.id, error)
             else:
+                entry.cost = amount
                 with suppress(JournalFull):  # it is charged all the same
                     self.record(used)
                 await self._grow_to(int(min(amount, self._most)))
@@ -194,14 +198,15 @@ class Hold:
 
 
 class Holds:
-    """Manages one worker's holds. `uncharged` counts the calls whose charge the ledger
-    rejected.
+    """Manages one worker's holds. `uncharged` counts the calls whose charge the ledger rejected,
+    and `unreported` has the time, hold, journal entry and reason of the latest ones.
     """
 
     def __init__(self, client: AsyncClient, journal: Journal, queue: WaitQueue) -> None:
         self.client = client
         self.journal = journal
         self.uncharged = 0
+        self.unreported: deque[tuple[int, str, OpenHold, str]] = deque(maxlen=limits.MAX_UNCHARGED)
         self._queue = queue
         self._active: dict[HoldId, Hold] = {}
         self._tasks: set[asyncio.Task[Any]] = set()
@@ -408,6 +413,8 @@ class Holds:
 
     def count_uncharged(self, hold: HoldId, error: Exception) -> None:
         self.uncharged += 1
+        entry = self.journal.open_holds[hold]
+        self.unreported.append((int(time.time()), hold.hex(), entry, str(error)))
         _LOG.error("The hold %s was not charged: %s", hold.hex(), error)
 
     def recover(self, payees: Iterable[Payee], orphans: Mapping[HoldId, Payee]) -> None:

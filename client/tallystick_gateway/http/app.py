@@ -23,6 +23,7 @@ from tallystick_gateway.estimates import count_tokens_body
 from tallystick_gateway.fairness import CallSlots, ParseBudget, RateLimit
 from tallystick_gateway.http import customer, status
 from tallystick_gateway.http.admin import AdminApi
+from tallystick_gateway.http.console_proxy import ConsoleProxy, is_for_console
 from tallystick_gateway.http.exchange import Disconnected, Exchange
 from tallystick_gateway.http.relay import Relay
 from tallystick_gateway.http.responder import Responder
@@ -51,11 +52,12 @@ _X402_JSON_LIMITS: Final = JsonLimits(
 
 
 class Application:
-    def __init__(self, service: Service, upstreams: Upstreams) -> None:
+    def __init__(self, service: Service, upstreams: Upstreams, console_socket: str = "") -> None:
         settings = service.settings
         self._service = service
         self._upstreams = upstreams
         self._admin = AdminApi(service)
+        self._console = ConsoleProxy(console_socket) if console_socket else None
         self._reads = RateLimit(limits.MAX_READS_PER_MINUTE)
         self._slots = CallSlots(settings.max_calls, settings.max_calls_each)
         self._parsing = ParseBudget()
@@ -64,7 +66,7 @@ class Application:
         self._calls: dict[asyncio.Task[None], Exchange] = {}
         self._is_stopping = False
         self._ledger = status.LedgerProbe(service.holds.client)
-        self._with_cors = CORSMiddleware(  # there are no cookies, so even any origin is safe
+        self._with_cors = CORSMiddleware(  # the API ignores cookies, so any origin is safe
             self._handle,
             allow_origins=settings.cors_origins,
             allow_methods=("GET", "POST"),
@@ -80,7 +82,11 @@ class Application:
         return self._slots.is_full or self._service.monitor.is_overloaded
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Serves one HTTP request. Only requests from browsers go through the CORS middleware."""
+        """Serves one HTTP request. Only browsers' API requests go through the CORS middleware."""
+        if self._console is not None and is_for_console(scope):
+            exchange = Exchange(scope, receive, Responder(send, self._service.metrics))
+            await self._console.handle(exchange, send)
+            return
         is_browser = any(name == b"origin" for name, _ in scope["headers"])
         await (self._with_cors if is_browser else self._handle)(scope, receive, send)
 
@@ -95,6 +101,8 @@ class Application:
         """Waits until all calls have been charged. Runs after the web server has stopped."""
         if self._calls:
             await asyncio.wait([*self._calls])
+        if self._console is not None:
+            await self._console.close()
 
     async def _handle(self, scope: Scope, receive: Receive, send: Send) -> None:
         exchange = Exchange(scope, receive, Responder(send, self._service.metrics))

@@ -27,6 +27,11 @@ class Health:
         """
         return sum(map(self.has_failed, [*self._failed_at])) >= limits.UNHEALTHY_CUSTOMERS
 
+    @property
+    def is_idle(self) -> bool:
+        """Whether there is nothing to report."""
+        return not (self.latency_s or self.running or self._failed_at)
+
     def has_failed(self, customer: bytes) -> bool:
         failed_at = self._failed_at.get(customer)
         return failed_at is not None and time.monotonic() < failed_at + limits.UNHEALTHY_S

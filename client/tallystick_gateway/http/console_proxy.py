@@ -1,0 +1,117 @@
+"""Forwards `/console` and `/console/*` to the console's process, and streams its responses."""
+
+import asyncio
+from contextlib import suppress
+from ipaddress import IPv4Address, IPv6Address, ip_address
+from typing import Final
+
+import aiohttp
+from starlette.responses import PlainTextResponse, RedirectResponse
+from starlette.types import Scope, Send
+from yarl import URL
+
+from tallystick_gateway import limits
+from tallystick_gateway.errors import ApiError
+from tallystick_gateway.fairness import CallSlots
+from tallystick_gateway.http.exchange import Disconnected, Exchange
+from tallystick_gateway.logins import CONSOLE_PATH
+
+CLIENT_HEADER: Final = "x-tallystick-client"
+_HOP_BY_HOP: Final = frozenset(
+    {"connection", "expect", "keep-alive", "te", "trailer", "transfer-encoding", "upgrade"}
+)
+_NOT_IN_REQUESTS: Final = _HOP_BY_HOP | {"content-length", CLIENT_HEADER}
+_NOT_IN_RESPONSES: Final = {each.encode() for each in (*_HOP_BY_HOP, "date", "server")}
+_DOWN: Final = "The console is unavailable. Try again in a moment."
+_ERROR_HEADERS: Final = {"cache-control": "no-store", "x-content-type-options": "nosniff"}
+
+
+def is_for_console(scope: Scope) -> bool:
+    path = scope["path"]
+    is_home = path == "/" and scope["method"] in {"GET", "HEAD"}
+    return is_home or bool(path == CONSOLE_PATH or path.startswith(f"{CONSOLE_PATH}/"))
+
+
+class ConsoleProxy:
+    def __init__(self, socket_path: str) -> None:
+        self._slots = CallSlots(limits.MAX_CONSOLE_REQUESTS, limits.MAX_CONSOLE_REQUESTS_EACH)
+        self._session = aiohttp.ClientSession(
+            # A POST would fail on a kept connection that the console has just closed.
+            connector=aiohttp.UnixConnector(socket_path, force_close=True, limit=0),
+            timeout=aiohttp.ClientTimeout(
+                connect=limits.CONNECT_S, sock_read=limits.CONSOLE_TIMEOUT_S
+            ),
+            auto_decompress=False,
+            cookie_jar=aiohttp.DummyCookieJar(),
+            skip_auto_headers=("accept", "accept-encoding", "content-type", "user-agent"),
+        )
+
+    async def close(self) -> None:
+        await self._session.close()
+
+    async def handle(self, exchange: Exchange, send: Send) -> None:
+        """Serves a request for which `is_for_console` is true."""
+        scope, client = exchange.scope, client_address(exchange)
+        if scope["path"] == "/":
+            await RedirectResponse(f"{CONSOLE_PATH}/")(scope, exchange.receive, send)
+            return
+        try:
+            with suppress(Disconnected), self._slots.slot(client), exchange.keep_open():
+                async with await self._request(exchange, client) as response:
+                    await _relay(exchange, response, send)
+        except ApiError as error:
+            page = PlainTextResponse(error.message, error.status, _ERROR_HEADERS | error.headers)
+            await page(scope, exchange.receive, send)
+
+    async def _request(self, exchange: Exchange, client: str) -> aiohttp.ClientResponse:
+        scope, body = exchange.scope, await exchange.body(limits.MAX_CONSOLE_BODY_BYTES)
+        path, query = (scope[x].decode("latin-1") for x in ("raw_path", "query_string"))
+        url = URL.build(scheme="http", host="console", path=path, query_string=query, encoded=True)
+        headers = [each for each in exchange.headers.items() if each[0] not in _NOT_IN_REQUESTS]
+        try:
+            async with asyncio.timeout(limits.CONSOLE_TIMEOUT_S):
+                return await self._session.request(
+                    scope["method"],
+                    url,
+                    headers=[*headers, (CLIENT_HEADER, client)],
+                    data=body or None,
+                    allow_redirects=False,
+                )
+        except (aiohttp.ClientError, OSError):
+            raise ApiError(503, "console_down", _DOWN, headers={"retry-after": "5"}) from None
+        except ValueError:
+            raise ApiError(400, "invalid_value", "Invalid URL or header.") from None
+
+
+async def _relay(exchange: Exchange, response: aiohttp.ClientResponse, send: Send) -> None:
+    """Sends a response on. If it breaks off, so does the connection: a partial download must not
+    look complete.
+    """
+    headers = [each for each in response.raw_headers if each[0].lower() not in _NOT_IN_RESPONSES]
+    await send({"type": "http.response.start", "status": response.status, "headers": headers})
+    watcher = asyncio.create_task(exchange.watch())
+    watcher.add_done_callback(lambda _: response.close())
+    try:
+        with suppress(aiohttp.ClientError, OSError):
+            while data := await response.content.readany():
+                await send({"type": "http.response.body", "body": data, "more_body": True})
+            await send({"type": "http.response.body"})
+    finally:
+        watcher.cancel()
+
+
+def client_address(exchange: Exchange) -> str:
+    """Returns the client's IP address. Only a peer in a private network is trusted to be a proxy,
+    and only for the entry of `X-Forwarded-For` that it added itself.
+    """
+    peer = _parse_address((exchange.scope.get("client") or [""])[0])
+    forwarded = ",".join(exchange.headers.getlist("x-forwarded-for")).rpartition(",")[2]
+    return str((peer and peer.is_private and _parse_address(forwarded)) or peer or "")
+
+
+def _parse_address(text: str) -> IPv4Address | IPv6Address | None:
+    try:
+        address = ip_address(text.strip().partition("%")[0])
+    except ValueError:
+        return None
+    return getattr(address, "ipv4_mapped", None) or address
