@@ -1,8 +1,8 @@
 """Credits payments made through Stripe Payment Links: https://docs.stripe.com/webhooks.
 
 Stripe repeats an event for days until it gets a 2xx status. So the status is 200 if the payment is
-committed, or if repeating the event cannot help. A paid event of one of our links that cannot be
-credited is first recorded as failed, for the seller to assign. Nothing here calls Stripe.
+committed, or if repeating the event cannot help. A paid top-up that cannot be credited is
+first recorded as failed, for the seller to assign. Nothing here calls Stripe.
 """
 
 import logging
@@ -30,6 +30,7 @@ _DECIMALS: Final = dict.fromkeys(
     "bif clp djf gnf jpy kmf krw mga pyg rwf vnd vuv xaf xof xpf".split(),  # noqa: SIM905 - shorter
     0,
 ) | dict.fromkeys(("bhd", "jod", "kwd", "omr", "tnd"), 3)
+_ID: Final = re.compile("[0-9a-f]{32}")
 _log = logging.getLogger("tallystick.console")
 _Response = tuple[int, dict[str, str]]
 
@@ -49,7 +50,7 @@ class _Event(BaseModel):
 class _Session(BaseModel):
     id: str = Field(pattern=r"^cs_[A-Za-z0-9_]{1,250}$")
     mode: str
-    payment_status: str
+    payment_link: str = Field(pattern=r"^plink_\w{1,100}$")
     currency: str = Field(pattern="^[a-z]{3}$")
     amount_total: StrictInt = Field(ge=0, lt=2**63)
     client_reference_id: str | None = None
@@ -61,7 +62,7 @@ async def receive(top_ups: TopUps, settings: Settings, body: bytes, signature: s
 
     `body` must be unchanged, and `signature` is the Stripe-Signature header.
     """
-    options = settings.top_up and settings.top_up.stripe
+    options = settings.top_up.stripe if settings.top_up else None
     if options is None:
         return 404, {"error": "This gateway takes no payments through Stripe."}
     try:
@@ -78,7 +79,7 @@ async def receive(top_ups: TopUps, settings: Settings, body: bytes, signature: s
         _log.warning("Stripe sent an event with an invalid %s.", place)
         return 400, {"error": f"The event is malformed: invalid {place}."}
     try:
-        return await _credit(top_ups, options, session)
+        return await _credit(top_ups, options, event, session)
     except (CreditPending, DatabaseUnavailable) as error:
         return 503, {"error": error.message}
 
@@ -87,29 +88,41 @@ def _reason_to_ignore(event: _Event, options: Stripe) -> str:
     session = event.data.object
     if event.type not in _PAID_EVENTS:
         return "the event is of another type"
-    if event.livemode is not options.live_mode:
-        return f"the event is from {'live' if event.livemode else 'test'} mode"
+    if options.live_mode and not event.livemode:
+        return "the event is from test mode"
     if session.get("payment_status") != "paid":
         return "the session is not paid"  # a delayed payment sends another event
-    if session.get("payment_link") not in [link.id for link in options.links]:
-        return "the payment link is not in top_up.stripe.links"  # the seller's other business
+    link, reference = session.get("payment_link"), str(session.get("client_reference_id"))
+    # An unknown link with an account's id may be a mistake in the settings, so it is recorded.
+    if link not in [each.id for each in options.links] and not (link and _ID.fullmatch(reference)):
+        return "the payment is not a top-up"
     return ""
 
 
-async def _credit(top_ups: TopUps, options: Stripe, session: _Session) -> _Response:
+def _require_top_up(event: _Event, session: _Session, options: Stripe) -> AccountId:
+    """Returns the account to credit. Raises InvalidArgument with the reason if there is none."""
+    if event.livemode and not options.live_mode:
+        raise InvalidArgument("The payment is real, but top_up.stripe.live_mode is false.")
+    if session.payment_link not in [each.id for each in options.links]:
+        raise InvalidArgument(f"The link {session.payment_link} is not in top_up.stripe.links.")
+    if session.mode != "payment":
+        raise InvalidArgument("The link is for a subscription.")
+    if not _ID.fullmatch(reference := session.client_reference_id or ""):
+        raise InvalidArgument("client_reference_id is missing, or is not an account's id.")
+    return AccountId(bytes.fromhex(reference))
+
+
+async def _credit(top_ups: TopUps, options: Stripe, event: _Event, session: _Session) -> _Response:
     whole, fraction = divmod(session.amount_total, 10 ** (n := _DECIMALS.get(session.currency, 2)))
     paid = f"{whole}.{fraction:0{n}}".rstrip("0").rstrip(".")
     note = f"{paid} {session.currency.upper()} {session.payment_intent or ''}".strip()
-    amount, reference = 0, session.client_reference_id or ""
+    amount = 0
     try:
         if session.currency != options.currency:
             raise InvalidArgument(f"The currency is {session.currency}, not {options.currency}.")
         amount = top_ups.read_amount(paid)
-        if session.mode != "payment":
-            raise InvalidArgument("The link is for a subscription.")
-        if not re.fullmatch("[0-9a-f]{32}", reference):
-            raise InvalidArgument("client_reference_id is missing, or is not an account's id.")
-        await top_ups.credit(SOURCE, session.id, AccountId(bytes.fromhex(reference)), amount, note)
+        account = _require_top_up(event, session, options)
+        await top_ups.credit(SOURCE, session.id, account, amount, note)
     except InvalidArgument as error:
         await top_ups.record_failure(SOURCE, session.id, amount, note, error.message)
         return _failed(session, error.message)

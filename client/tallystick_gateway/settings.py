@@ -458,7 +458,7 @@ def as_toml(settings: Settings) -> str:
     said = settings.model_dump(mode="json", exclude_defaults=True, exclude={"directory", "routes"})
     if settings.profile == settings.directory.resolve():
         said["profile"] = "."  # a container may mount the directory at another path
-    sections = {name: said.pop(name) for name in ("console", "top_up") if name in said}
+    sections = {str(name): said.pop(name) for name in ("console", "top_up") if name in said}
     lines = _toml_lines(said)
     for name, values in sections.items():
         lines += toml_section(name, values)

@@ -69,7 +69,7 @@ def init(
         top_up = open_float(client, directory, owner=client.signer, unit=unit, daily_limit=limit)
         section = toml_section("top_up", {"account": top_up.account, "key": str(top_up.key)})
         text = "\n".join([read_text(file).rstrip("\n"), *section, ""])
-        write_text(file, text, mode=file.stat().st_mode & 0o777)
+        write_text(file, text)
         name = top_up.account if f"float.{unit}" in book.accounts else f"float.{unit}"
         if name != top_up.account:
             book.accounts[name] = AccountEntry(book.account(top_up.account), unit)

@@ -1,0 +1,226 @@
+"""A payment or a code is credited exactly once."""
+
+import asyncio
+import re
+import signal
+import sys
+import time
+from contextlib import closing
+
+import pytest
+from sqlalchemy import select
+from tests.top_up.conftest import DAILY, FLOAT, USD, Shop, on_both
+from tests.top_up.killed import STEPS
+
+from tallystick import AsyncClient, InvalidArgument, LimitOf, Presence, Stored
+from tallystick.profile import load_signer
+from tallystick_gateway.errors import (
+    CodeExpired,
+    CodeNotFound,
+    CodeUsed,
+    ConfigurationError,
+    CreditConflict,
+    CreditFailed,
+    CreditPending,
+    FloatExhausted,
+    NameTaken,
+    NotFound,
+)
+from tallystick_gateway.store.database import Database
+from tallystick_gateway.store.maintenance import back_up, restore
+from tallystick_gateway.store.schema import METADATA
+from tallystick_gateway.top_up import FloatStatus, TopUps, float_account, service
+from tallystick_gateway.top_up.payments import Payments
+
+pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
+
+
+@on_both
+async def test_concurrent_and_late_repeats_credit_once(shop: Shop):
+    ann, bob = await shop.account(), await shop.account()
+    made = await asyncio.gather(*(shop.top_ups.credit("bank", "1", ann, USD) for _ in range(20)))
+    assert sum(x.is_new for x in made) == len({x.sequence for x in made}) == 1
+    await shop.forget_keys()
+    again = await shop.top_ups.credit("bank", "1", ann, USD)
+    assert (again.sequence, again.is_new, await shop.balance(ann)) == (made[0].sequence, False, USD)
+    for account, amount in ((bob, USD), (ann, USD + 1)):
+        with pytest.raises(CreditConflict, match=f"1.00 USD to {ann.hex()}"):
+            await shop.top_ups.credit("bank", "1", account, amount)
+    other = await shop.top_ups.credit("alipay", "1", bob, 5, "备注")
+    (first,) = await shop.top_ups.credits(limit=1)
+    assert (first.account, first.note) == (bob, "备注")
+    assert await shop.top_ups.credits(limit=5, before=other.created_at_ns) == [again]
+    assert await shop.top_ups.credits(ann, limit=5) == [again]
+
+
+async def test_a_kill_at_any_step_credits_once_after_the_window(shop: Shop, repository_root):
+    accounts = {step: await shop.account() for step in STEPS}
+    command = sys.executable, "-m", "tests.top_up.killed", shop.settings.directory
+    started = [
+        await asyncio.create_subprocess_exec(*command, step, account.hex(), cwd=repository_root)
+        for step, account in accounts.items()
+    ]
+    assert {await each.wait() for each in started} == {-signal.SIGKILL}
+    assert [await shop.balance(x) for x in accounts.values()] == [0, 0, 7]
+    _, envelope = Payments(shop.database).get("bank", "signed")
+    stored, owner = Stored.from_bytes(envelope, shop.float_owner.principal), shop.float_owner
+    while (await shop.client.resolve(stored, signer=owner)).presence is Presence.NOT_YET:
+        await shop.forget_keys()
+    await shop.forget_keys()
+    assert (await shop.top_ups.float_status()).pending_count == 3
+    assert [await shop.top_ups.retry_pending() for _ in range(2)] == [3, 0]
+    assert [await shop.balance(x) for x in accounts.values()] == [7, 7, 7]
+
+
+@pytest.mark.parametrize("step", ["before storing", "before sending"])
+async def test_a_process_that_stalls_beyond_the_window_cannot_double_it(shop: Shop, step):
+    ann, stalled, resume = await shop.account(), asyncio.Event(), asyncio.Event()
+
+    async def stall(result=None):
+        stalled.set()
+        await resume.wait()
+        return result
+
+    class Slow(AsyncClient):
+        async def submit(self, *arguments, **more):
+            return await stall() or await super().submit(*arguments, **more)
+
+    async with Slow.from_profile(shop.settings.profile) as client:
+        slow = TopUps(client, shop.database, shop.settings)
+        if step == "before storing":
+            find = slow._history.find
+
+            async def find_and_stall(credit):
+                return await stall(await find(credit))
+
+            slow._history.find = find_and_stall
+        late = asyncio.create_task(slow.credit("bank", "1", ann, USD))
+        await stalled.wait()
+        made = await shop.top_ups.credit("bank", "1", ann, USD)
+        await shop.forget_keys()
+        resume.set()
+        assert (await late).sequence == made.sequence
+    assert await shop.balance(ann) == USD
+
+
+async def test_an_empty_float_or_its_limit_leaves_payments_pending(shop: Shop):
+    ann, top_ups = await shop.account(), shop.top_ups
+    with pytest.raises(FloatExhausted, match="too little money"):
+        await top_ups.credit("bank", "1", ann, FLOAT + USD)
+    refused = Payments(shop.database).get("bank", "1")
+    assert await top_ups.retry_pending() == 0
+    assert Payments(shop.database).get("bank", "1") == refused  # no other envelope was sent
+    assert await top_ups.float_status() == FloatStatus(FLOAT, DAILY, 1, FLOAT + USD)
+    await shop.fill(1_000 * USD)
+    assert await top_ups.retry_pending() == 1
+    for _ in range(2):
+        with pytest.raises(FloatExhausted, match="daily limit"):
+            await top_ups.credit("bank", "2", ann, 50 * USD)
+    assert await top_ups.float_status() == FloatStatus(999 * USD, 49 * USD, 1, 50 * USD)
+    key = LimitOf.key(load_signer(shop.settings.directory / "float.key", None).public_key)
+    await shop.client.limits.set(key, "USD", 2 * DAILY, signer=shop.float_owner)
+    assert await top_ups.retry_pending() == 1
+    assert await shop.balance(ann) == 151 * USD
+
+
+async def test_an_unreachable_ledger_leaves_a_payment_pending(shop: Shop, monkeypatch):
+    ann = await shop.account()
+    with monkeypatch.context() as patched:
+        patched.setattr(service, "CREDIT_TIMEOUT_S", 0.2)
+        patched.setattr(type(shop.client.history), "page", lambda *_, **__: asyncio.Future())
+        with pytest.raises(CreditPending, match="did not respond"):
+            await shop.top_ups.credit("bank", "1", ann, USD)
+        assert await shop.top_ups.retry_pending() == 0
+    assert (await shop.top_ups.retry_pending(), await shop.balance(ann)) == (1, USD)
+
+
+@on_both
+async def test_a_payment_to_a_bad_account_fails_and_can_be_assigned_again(shop: Shop):
+    ann, closed, top_ups = await shop.account(), await shop.account(), shop.top_ups
+    await shop.client.accounts.close(closed, signer=shop.issuer)
+    unit = await shop.client.units.create(
+        f"U{ann.hex()[:6].upper()}", exponent=2, issuer=shop.issuer.principal
+    )
+    other = (await shop.client.accounts.open(unit.id, signer=shop.issuer)).id
+    for account, reason in ((b"x" * 16, "not exist"), (closed, "closed"), (other, "another unit")):
+        with pytest.raises(CreditFailed, match=reason):
+            await top_ups.credit("bank", "1", account, USD)
+    assert await top_ups.float_status() == FloatStatus(FLOAT, DAILY, 0, 0, failed_count=1)
+    assert await top_ups.retry_pending() == 0
+    assert (await top_ups.credit("bank", "1", ann, 2 * USD)).status == "credited"
+    assert await shop.balance(ann) == 2 * USD
+
+
+async def test_bad_input_records_nothing(shop: Shop):
+    good = {"source": "bank", "payment_id": "1", "account": await shop.account(), "amount": 1}
+    for name, values in {
+        "source": ("", "a:b", "Bank"),
+        "payment_id": ("", "1 ", "\0", "é", "1" * 256),
+        "account": (b"", bytes(16), bytes.fromhex(shop.settings.top_up.account)),
+        "amount": (0, -1, 2**128, 1.0, True),
+        "note": ("\0", "\ud800", "x" * 201),
+    }.items():
+        for value in values:
+            with pytest.raises(InvalidArgument, match=f"Invalid {name.replace('_', ' ')}"):
+                await shop.top_ups.credit(**good | {name: value})
+    for count, expires_at in ((0, 0), (10_001, 0), (1, 5), (1, 2**63)):
+        with pytest.raises(InvalidArgument):
+            await shop.top_ups.create_codes(1, count, expires_at=expires_at)
+    assert await shop.top_ups.credits(limit=1) == await shop.top_ups.batches(1) == []
+
+
+@on_both
+async def test_a_code_is_redeemed_once_however_it_is_typed(shop: Shop, monkeypatch):
+    top_ups, accounts = shop.top_ups, [await shop.account() for _ in range(6)]
+    options = {"expires_at": int(time.time()) + 3_600, "batch_id": "shop", "note": "Taobao"}
+    code, unused = await top_ups.create_codes(USD, 2, **options)
+    with pytest.raises(NameTaken):
+        await top_ups.create_codes(USD, 2, **options)
+    assert re.fullmatch(r"(\w{5}-){4}\w{6}", code)
+    with shop.database.connect() as connection:
+        stored = str([connection.execute(select(x)).all() for x in METADATA.sorted_tables])
+    assert code[:5] + code[6:11] not in stored.upper().replace("-", "")
+    tries = (top_ups.redeem(code, x) for x in accounts)
+    results = await asyncio.gather(*tries, return_exceptions=True)
+    (won,) = (x for x in results if not isinstance(x, CodeUsed))
+    wide = "".join(chr(ord(x) + 0xFEE0) for x in code)
+    with monkeypatch.context() as patched:
+        patched.setattr(time, "time", lambda: options["expires_at"])
+        for typed in (wide, f" {code.lower().replace('-', ' ').replace('0', 'o')}\n"):
+            again = await top_ups.redeem(typed, won.account)
+            assert (again.sequence, again.is_new, won.is_new) == (won.sequence, False, True)
+        with pytest.raises(CodeExpired, match="expired"):
+            await top_ups.redeem(unused, won.account)
+    for wrong in ("", code[:-1], "\0\ud800", won.payment_id):
+        with pytest.raises(CodeNotFound):
+            await top_ups.redeem(wrong, won.account)
+    await top_ups.revoke_batch("shop")
+    with pytest.raises(CodeExpired, match="revoked"):
+        await top_ups.redeem(unused, won.account)
+    with pytest.raises(NotFound):
+        await top_ups.revoke_batch("other")
+    (batch,) = await top_ups.batches(5)
+    assert (batch.amount, batch.count, batch.redeemed, batch.is_revoked) == (USD, 2, 1, True)
+    assert sum([await shop.balance(x) for x in accounts]) == USD
+
+
+async def test_an_old_backup_credits_nothing_twice(shop: Shop, tmp_path, monkeypatch):
+    monkeypatch.setattr(float_account, "MAX_PAGE_RECORDS", 2)
+    ann, bob = await shop.account(), await shop.account()
+    code, unused = await shop.top_ups.create_codes(USD, 2)
+    await shop.top_ups.credit("bank", "before", ann, USD)
+    back_up(shop.database, tmp_path / "backup.db")
+    await shop.top_ups.redeem(code, ann)
+    after = await shop.top_ups.credit("bank", "after", ann, USD)
+    await shop.forget_keys()
+    with pytest.raises(ConfigurationError, match="top-ups"):
+        restore(shop.database, tmp_path / "backup.db")
+    with closing(Database(tmp_path / "restored")) as database:
+        restore(database, tmp_path / "backup.db")
+        top_ups = TopUps(shop.client, database, shop.settings)
+        assert [x.payment_id for x in await top_ups.credits(limit=5)] == ["before"]
+        assert (await top_ups.credit("bank", "after", ann, USD)).sequence == after.sequence
+        with pytest.raises(CodeUsed):
+            await top_ups.redeem(code, bob)
+        await top_ups.redeem(unused, bob)
+    assert (await shop.balance(ann), await shop.balance(bob)) == (3 * USD, USD)

@@ -1,0 +1,186 @@
+"""Stripe's webhook and the admin API."""
+
+import asyncio
+import json
+import random
+import time
+from contextlib import AsyncExitStack, suppress
+
+import aiohttp
+import pytest
+import pytest_asyncio
+from stripe import WebhookSignature
+from tests.gateway.replica_processes import TIMEOUT_S, replica
+from tests.top_up.conftest import FLOAT, USD, Shop
+
+from tallystick_console.stripe_webhook import receive
+from tallystick_gateway import ApiKeys, Gateway, Payer
+from tallystick_gateway.http.admin import TOKEN_VARIABLE
+from tallystick_gateway.logins import Login, Logins, Role
+
+pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
+
+SECRET, TOKEN = "whsec_of_the_tests", "t" * 32
+LINK = {"id": "plink_1", "url": "https://buy.stripe.com/abc", "label": "20 USD"}
+LATER = "checkout.session.async_payment_succeeded"
+
+
+def sell(shop: Shop, **options) -> None:
+    stripe = {"currency": "usd", "links": [LINK]} | options
+    shop.configure(console={}, top_up=shop.settings.top_up.model_dump() | {"stripe": stripe})
+
+
+@pytest_asyncio.fixture
+async def ann(shop: Shop, monkeypatch) -> bytes:
+    monkeypatch.setenv("TALLYSTICK_STRIPE_WEBHOOK_SECRET", SECRET)
+    sell(shop)
+    return await shop.account()
+
+
+def event(account: bytes, type="checkout.session.completed", livemode=True, **fields) -> str:  # noqa: A002
+    session = {
+        "id": "cs_live_1",
+        "object": "checkout.session",
+        "amount_subtotal": 2_500,
+        "amount_total": 2_050,
+        "client_reference_id": account.hex(),
+        "currency": "usd",
+        "customer_details": {"name": "安"},
+        "livemode": livemode,
+        "mode": "payment",
+        "payment_intent": "pi_1",
+        "payment_link": "plink_1",
+        "payment_status": "paid",
+        "status": "complete",
+    }
+    head = {"id": f"evt_{type}", "object": "event", "created": 1, "livemode": livemode}
+    return json.dumps(head | {"type": type, "data": {"object": session | fields}}, indent=2)
+
+
+def signed(body: str, secret: str = SECRET, age_s: int = 0) -> str:
+    return WebhookSignature.generate_signature_header(body, secret, int(time.time()) - age_s)
+
+
+async def deliver(shop: Shop, body: str, signature: str | None = None) -> tuple[int, str]:
+    signature = signed(body) if signature is None else signature
+    status, reply = await receive(shop.top_ups, shop.settings, body.encode(), signature)
+    return status, reply.get("status", "")
+
+
+async def test_only_a_fresh_paid_event_of_ours_is_credited_and_only_once(shop: Shop, ann):
+    body = event(ann)
+    for signature in (
+        *("", "t=1", "t=x,v1=é", "t=1,v1=\udcff"),
+        *(signed(body, ""), signed(body, "whsec_other"), signed(body + " ")),
+        signed(body, age_s=310),
+    ):
+        assert await deliver(shop, body, signature) == (400, "")
+    assert (await receive(shop.top_ups, shop.settings, b"\xff", signed(body)))[0] == 400
+    for malformed in ("[", "{}", event(ann, amount_total=20.5), event(ann, id="\0")):
+        assert await deliver(shop, malformed) == (400, "")
+    for changes in (
+        {"type": "checkout.session.expired"},
+        {"type": "checkout.session.async_payment_failed"},
+        {"livemode": False},
+        {"payment_status": "unpaid"},
+        {"payment_status": "no_payment_required"},
+        {"payment_link": None},
+        {"payment_link": "plink_2", "client_reference_id": "order-7"},
+    ):
+        assert await deliver(shop, event(ann, **changes)) == (200, "ignored")
+    assert await shop.top_ups.credits(limit=1) == []
+    for each in (event(ann, type=LATER), body):
+        assert await deliver(shop, each, signed(each, age_s=200)) == (200, "credited")
+        assert await shop.balance(ann) == 20_500_000_000
+    (credit,) = await shop.top_ups.credits(limit=5)
+    assert (credit.payment_id, credit.note) == ("cs_live_1", "20.5 USD pi_1")
+
+
+async def test_a_paid_event_that_cannot_be_credited_waits_for_the_seller(shop: Shop, ann):
+    cases = {
+        "client_reference_id is missing": {"client_reference_id": None},
+        "not an account's id": {"client_reference_id": "ann"},
+        "does not exist": {"client_reference_id": "ab" * 16},
+        "Invalid account": {"client_reference_id": shop.settings.top_up.account},
+        "currency is jpy": {"currency": "jpy"},
+        "subscription": {"mode": "subscription", "payment_intent": None},
+        "plink_2 is not in": {"payment_link": "plink_2"},
+        "live_mode is false": {},
+    }
+    for number, (reason, changes) in enumerate(cases.items()):
+        sell(shop, live_mode=bool(changes))
+        for _ in range(2):
+            assert await deliver(shop, event(ann, id=f"cs_{number}", **changes)) == (200, "failed")
+        (credit,) = await shop.top_ups.credits(limit=1)
+        assert (credit.payment_id, reason in credit.failure) == (f"cs_{number}", True)
+    status = await shop.top_ups.float_status()
+    assert (status.available, status.failed_count) == (FLOAT, len(cases))
+    sell(shop)
+    await shop.top_ups.credit("stripe", "cs_0", ann, USD)
+    for reference in (None, "ab" * 16):  # a late delivery does not undo that
+        assert (await deliver(shop, event(ann, id="cs_0", client_reference_id=reference)))[0] == 200
+    assert [x.status for x in await shop.top_ups.credits(ann, limit=5)] == ["credited"]
+    assert await shop.balance(ann) == USD
+
+
+async def test_amounts_follow_the_currency_and_an_empty_float_is_retried(shop: Shop, ann):
+    for currency, total, amount in (("jpy", 10, 10 * USD), ("kwd", 1_050, 1_050_000_000)):
+        sell(shop, currency=currency, live_mode=False)
+        body = event(
+            ann, id=f"cs_{currency}", livemode=False, currency=currency, amount_total=total
+        )
+        assert await deliver(shop, body) == (200, "credited")
+        assert (await shop.top_ups.credits(limit=1))[0].amount == amount
+    sell(shop)
+    body = event(ann, amount_total=10_000)
+    assert await deliver(shop, body) == (503, "")
+    await shop.fill(FLOAT)
+    assert await deliver(shop, body) == (200, "credited")
+    assert await shop.balance(ann) == 111_050_000_000
+
+
+async def test_the_admin_api_credits_lists_and_makes_codes_and_links(shop: Shop, monkeypatch):
+    monkeypatch.setenv(TOKEN_VARIABLE, TOKEN)
+    ann = await shop.account()
+    ApiKeys(shop.settings.directory).make("ann", Payer(ann, shop.issuer.principal, shop.issuer))
+    shop.configure(console={"url": "https://ai.example.com"})
+
+    async def call(path, body=None, token=TOKEN):
+        url = f"{gateway.url.removesuffix('/v1')}/admin/v1/{path}"
+        method, headers = "POST" if body else "GET", {"Authorization": f"Bearer {token}"}
+        async with aiohttp.request(method, url, json=body, headers=headers) as response:
+            reply = await response.json()
+        return reply if response.status == 200 else (response.status, reply["error"]["code"])
+
+    paid = {"source": "alipay", "payment_id": "1", "account": "ann", "amount": "12.50"}
+    async with Gateway(shop.settings) as gateway:
+        for path in ("credits", "codes", "links"):
+            assert await call(path, paid, "wrong") == (401, "invalid_admin_token")
+        first = await call("credits", paid)
+        assert (first["status"], first["is_new"]) == ("credited", True)
+        assert await call("credits", paid | {"account": ann.hex()}) == first | {"is_new": False}
+        for changes, error in (
+            ({"amount": "13"}, (409, "credit_conflict")),
+            ({"amount": 12.5}, (400, "invalid_value")),
+            ({"amount": "1 EUR"}, (400, "invalid_value")),
+            ({"source": "code"}, (400, "invalid_value")),
+            ({"account": "bob"}, (404, "not_found")),
+            ({"payment_id": "2", "account": "ab" * 16}, (400, "credit_failed")),
+            ({"payment_id": "3", "amount": "99"}, (503, "float_exhausted")),
+        ):
+            assert await call("credits", paid | changes) == error
+        page = await call("credits?limit=2")
+        rest = await call(f"credits?limit=2&cursor={page['next_cursor']}")
+        assert [x["status"] for x in page["data"] + rest["data"]] == [
+            *("pending", "failed", "credited")
+        ]
+        assert len((await call("credits?account=ann"))["data"]) == 2
+        batch = {"amount": "1", "count": 2, "batch_id": "b"}
+        await shop.top_ups.redeem((await call("codes", batch))["codes"][1], ann)
+        assert await call("codes", batch) == (409, "name_taken")
+        url, _, secret = (await call("links", {"role": "seller"}))["url"].partition("#")
+        assert url == "https://ai.example.com/console/link"
+        assert Logins(shop.database).redeem_link(secret) == Login(Role.SELLER)
+        assert await call("links", {"role": "customer"}) == (400, "invalid_value")
+        assert await call("links", {"role": "provider", "provider": "x"}) == (404, "not_found")
+    assert await shop.balance(ann) == 13_500_000_000
