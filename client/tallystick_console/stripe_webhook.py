@@ -67,7 +67,7 @@ async def receive(top_ups: TopUps, settings: Settings, body: bytes, signature: s
         return 404, {"error": "This gateway takes no payments through Stripe."}
     try:
         stripe.WebhookSignature.verify_header(body, signature, options.secret, MAX_AGE_S)
-    except (stripe.SignatureVerificationError, ValueError):
+    except (stripe.SignatureVerificationError, ValueError, TypeError):  # the last two: not ASCII
         return 400, {"error": f"The signature is invalid, or older than {MAX_AGE_S} seconds."}
     try:
         event = _Event.model_validate_json(body)

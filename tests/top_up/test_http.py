@@ -2,7 +2,6 @@
 
 import asyncio
 import json
-import random
 import time
 from contextlib import AsyncExitStack, suppress
 
@@ -10,7 +9,7 @@ import aiohttp
 import pytest
 import pytest_asyncio
 from stripe import WebhookSignature
-from tests.gateway.replica_processes import TIMEOUT_S, replica
+from tests.gateway.replica_processes import TIMEOUT_S, Replica, replica
 from tests.top_up.conftest import FLOAT, USD, Shop
 
 from tallystick_console.stripe_webhook import receive
@@ -23,6 +22,11 @@ pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 SECRET, TOKEN = "whsec_of_the_tests", "t" * 32
 LINK = {"id": "plink_1", "url": "https://buy.stripe.com/abc", "label": "20 USD"}
 LATER = "checkout.session.async_payment_succeeded"
+_HOLD_COMPLETION = """
+CREATE FUNCTION hold() RETURNS trigger LANGUAGE plpgsql AS
+    'BEGIN PERFORM pg_advisory_xact_lock(1); RETURN NEW; END';
+CREATE TRIGGER hold BEFORE UPDATE OF sequence ON credits FOR EACH ROW EXECUTE FUNCTION hold()
+"""
 
 
 def sell(shop: Shop, **options) -> None:
@@ -184,3 +188,55 @@ async def test_the_admin_api_credits_lists_and_makes_codes_and_links(shop: Shop,
         assert await call("links", {"role": "customer"}) == (400, "invalid_value")
         assert await call("links", {"role": "provider", "provider": "x"}) == (404, "not_found")
     assert await shop.balance(ann) == 13_500_000_000
+
+
+@pytest.mark.parametrize("kind", ["postgresql"])
+@pytest.mark.timeout(600)
+async def test_one_event_delivered_20_times_to_two_replicas_with_kills(shop: Shop, ann, tmp_path):
+    shop.configure(console={"url": "http://shop.test"})
+    body = event(ann)
+    directories = shop.settings.directory, tmp_path / "replica"
+
+    async def post(url: str) -> int:
+        headers = {"Host": "shop.test", "Stripe-Signature": signed(body)}
+        url = f"{url.removesuffix('/v1')}/console/stripe"
+        with suppress(aiohttp.ClientError):
+            async with aiohttp.request("POST", url, data=body, headers=headers) as response:
+                return response.status
+        return 0
+
+    async def start(directory) -> Replica:
+        started = await stack.enter_async_context(replica(directory, workers=1))
+        url, headers = f"{started.url.removesuffix('/v1')}/console/stripe", {"Host": "shop.test"}
+        async with asyncio.timeout(TIMEOUT_S):
+            while True:  # until the console refuses an unsigned request
+                async with aiohttp.request("POST", url, json={}, headers=headers) as response:
+                    if response.status == 400:
+                        return started
+                await asyncio.sleep(0.1)
+
+    async with AsyncExitStack() as stack:
+        replicas = [await start(each) for each in directories]
+        # A trigger holds both replicas between the ledger's commit and the update of the row.
+        with shop.database.connect() as connection:
+            connection.exec_driver_sql(_HOLD_COMPLETION)
+        with shop.database.connect() as lock:
+            lock.exec_driver_sql("SELECT pg_advisory_xact_lock(1)")
+            sent = [asyncio.create_task(post(x.url)) for x in replicas * 4]
+            async with asyncio.timeout(TIMEOUT_S):
+                while not await shop.balance(ann):  # noqa: ASYNC110 - other processes change it
+                    await asyncio.sleep(0.01)
+            for each in replicas:
+                each.kill()
+            assert 200 not in await asyncio.gather(*sent)
+        assert [x.status for x in await shop.top_ups.credits(limit=5)] == ["pending"]
+        await shop.forget_keys()
+        replicas = await asyncio.gather(*map(start, directories))
+        sent = [asyncio.create_task(post(x.url)) for x in replicas * 4]
+        await asyncio.wait(sent, return_when=asyncio.FIRST_COMPLETED)
+        replicas[0].kill()
+        assert (await asyncio.gather(*sent))[1::2] == [200] * 4
+        await shop.forget_keys()
+        assert [await post(replicas[1].url) for _ in range(4)] == [200] * 4
+    assert await shop.balance(ann) == 20_500_000_000
+    assert [x.status for x in await shop.top_ups.credits(limit=5)] == ["credited"]
