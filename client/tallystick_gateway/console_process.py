@@ -19,17 +19,13 @@ from typing import Final
 
 from tallystick_gateway import limits
 from tallystick_gateway.errors import ConfigurationError
-from tallystick_gateway.settings import Settings
+from tallystick_gateway.settings import Settings, require_stripe_secret
 
 _LOG: Final = logging.getLogger("tallystick.gateway")
 _COMMAND: Final = (sys.executable, "-P", "-m", "tallystick_console")
 _PACKAGES: Final = ("jinja2", "babel", "stripe")
 _NICENESS: Final = 5
 _MAX_TMPDIR_BYTES: Final = 64  # a socket's whole path has at most 103 bytes on macOS, 107 on Linux
-
-
-def missing_packages() -> list[str]:
-    return [name for name in _PACKAGES if find_spec(name) is None]
 
 
 class ConsoleProcess:
@@ -92,11 +88,12 @@ async def open_console(settings: Settings) -> AsyncIterator[ConsoleProcess]:
     Raises:
         ConfigurationError: A package or Stripe's secret is missing, or the socket cannot be opened.
     """
-    if missing := missing_packages():
+    if missing := [name for name in _PACKAGES if find_spec(name) is None]:
         raise ConfigurationError(
             f"The console needs {', '.join(missing)}, which is not installed.",
             advice="Run: pip install 'tallystick[console]'",
         )
+    require_stripe_secret(settings)
     try:
         is_short = len(os.fsencode(tempfile.gettempdir())) <= _MAX_TMPDIR_BYTES
         parent = None if is_short else "/tmp"  # noqa: S108 - gets a private folder

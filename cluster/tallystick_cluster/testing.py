@@ -16,7 +16,7 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -40,12 +40,18 @@ class DevLedger:
         api_key: The customer's API key.
         model: The model's name.
         directory: The ledger's directory, usable as a profile for commands and clients.
+        console_url: The web console's URL, ending in `/console/`.
+        login_links: A link that logs in once, for `customer`, `seller`, `provider` and `operator`.
+        redemption_code: A code that tops up 10 USD.
     """
 
     base_url: str
     api_key: str
     model: str
     directory: Path
+    console_url: str = ""
+    login_links: dict[str, str] = field(default_factory=dict, hash=False)
+    redemption_code: str = ""
 
     def client(self, key: str = "acme") -> "Client":
         """Creates a client that signs with the key `acme`, `shop`, `operator` or a provider's."""
@@ -74,7 +80,7 @@ def running(directory: Path | str, *options: str) -> Iterator[DevLedger]:
             said = json.loads(line or "{}")
             if "base_url" not in said:
                 raise RuntimeError(f"tallystick dev did not start: {line}")
-            yield DevLedger(said["base_url"], said["api_key"], said["model"], Path(said["dir"]))
+            yield DevLedger(directory=Path(said.pop("dir")), **said)
         finally:
             process.terminate()
             try:

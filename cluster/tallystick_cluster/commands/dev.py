@@ -14,7 +14,7 @@ from tallystick.errors import ConfigurationError, InvalidArgument
 from tallystick.texts.settings_files import checked
 from tallystick_cluster import manage
 from tallystick_cluster.commands.error_conversion import reason_of
-from tallystick_cluster.dev import demo_gateway
+from tallystick_cluster.dev import console, demo_gateway
 from tallystick_cluster.dev import directory as place
 from tallystick_cluster.errors import ClusterError
 from tallystick_cluster.interrupts import ended_by_signals
@@ -22,6 +22,7 @@ from tallystick_cluster.layout import HOST, free_addresses
 from tallystick_cluster.port_reassignment import is_taken
 from tallystick_gateway import Route
 from tallystick_gateway.price_lists import read_prices
+from tallystick_gateway.settings import Console
 
 app = typer.Typer(help="Start a local development ledger with a paid model.")
 
@@ -39,6 +40,12 @@ The end of each answer has its cost and the number of its receipt. In another te
 
 tallystick bill {customer} -k {seller}{profile}
 tallystick receipt {customer}.{unit} NUMBER{profile}
+
+The console is at {console_url}. Each link logs in once:
+
+{links}
+The code {redemption_code} tops up {code_amount} {unit}.
+For the auditor's console, run: tallystick console audit -k {audit_key}{profile}
 
 Ctrl-C stops it. The ledger stays in {dir}."""
 PROGRAM: Final = """\
@@ -76,6 +83,16 @@ _Port = Annotated[
     ),
 ]
 
+_TimeZone = Annotated[str, typer.Option(help="Time zone of the console's days. Default: UTC.")]
+_Json = Annotated[
+    bool,
+    typer.Option(
+        "--json",
+        help="Print one line of JSON with base_url, api_key, model, dir, console_url, login_links "
+        "and redemption_code.",
+    ),
+]
+
 
 @app.command()
 def dev(
@@ -102,16 +119,12 @@ def dev(
         ),
     ] = None,
     port: _Port = 8080,
-    as_json: Annotated[
-        bool,
-        typer.Option(
-            "--json", help="Print one line of JSON with base_url, api_key, model and dir."
-        ),
-    ] = False,
+    time_zone: _TimeZone = "",
+    as_json: _Json = False,
 ) -> None:
     """Run a local development ledger and a gateway that charges for model calls, until Ctrl-C.
 
-    Creates one node, sellers, a customer with 100 USD, and an OpenAI-compatible gateway.
+    Creates one node, sellers, a customer with 100 USD, an OpenAI-compatible gateway, and a console.
     """
     servers = _servers(upstream, secret, provider or [], has_model=bool(model or prices))
     has_second = not (upstream or provider or prices)
@@ -121,18 +134,17 @@ def dev(
     first = model or max(sold, key=lambda each: "output" in sold[each])
     if first not in sold:
         raise InvalidArgument(f"{prices} has no price for {first}.")
+    pages = checked(Console, {"time_zone": time_zone} if time_zone else {}, "The options")
+    others = [demo_gateway.SECOND_PROVIDER] if has_second else [*servers.providers]
     where = manage.cluster_directory(directory)
     demo_gateway.ignore_database_variables()
 
     def ready(url: str) -> None:
-        facts = {
-            "base_url": url,
-            "api_key": there.api_key,
-            "model": first,
-            "dir": str(where.resolve()),
-        }
-        words = _words(facts, sold[first], directory, [*servers.providers], has_second=has_second)
-        typer.echo(json.dumps(facts) if as_json else words)
+        home, links, code = console.create_logins(there, settings, [*others, place.SHOP][0])
+        facts = {"base_url": url, "api_key": there.api_key, "model": first}
+        facts |= {"dir": str(where.resolve()), "console_url": home, "redemption_code": code}
+        words = _words(facts, links, sold[first], directory, others, has_second=has_second)
+        typer.echo(json.dumps({**facts, "login_links": links}) if as_json else words)
 
     if not as_json:
         typer.echo(f"Starting a ledger in {where} …", err=True)
@@ -143,6 +155,7 @@ def dev(
             settings, demo = demo_gateway.settings_of(
                 there, servers, sold, listen, has_second=has_second
             )
+            settings = console.with_options(settings, pages)
             asyncio.run(demo_gateway.serve(settings, demo, ready))
     except (ClusterError, OSError) as error:
         advice = "" if isinstance(error, OSError) else f"See node.log in {where / 'node-1'}."
@@ -193,15 +206,16 @@ def _checked_url(url: str, option: str) -> str:
 
 def _words(
     facts: dict[str, str],
+    links: dict[str, str],
     prices: dict[str, str],
     directory: Path | None,
-    providers: list[str],
+    names: list[str],
     *,
     has_second: bool,
 ) -> str:
     """Formats the startup message with the gateway's URL, API key, providers and prices."""
     choice = ""
-    if names := [demo_gateway.SECOND_PROVIDER] if has_second else providers:
+    if names:
         listed = f"{place.SHOP}, and {names[0]} at twice the price"
         choice = (
             f"Providers: {listed if has_second else ', '.join(names)}. "
@@ -211,7 +225,10 @@ def _words(
         **facts,
         customer=place.CUSTOMER,
         providers=choice,
-        seller=providers[0] if providers else place.SHOP,
+        seller=names[0] if names and not has_second else place.SHOP,
+        links="".join(f"{role:9} {url}\n" for role, url in links.items()),
+        code_amount=console.CODE_USD,
+        audit_key=console.AUDIT_KEY,
         unit=place.UNIT,
         prices=", ".join(f"{meter} {price} {place.UNIT}" for meter, price in prices.items()),
         program=PROGRAM.format(**facts),

@@ -15,6 +15,7 @@ from typing import Final
 from tallystick import Client
 from tallystick.texts.address_book import AccountEntry, load_book
 from tallystick.texts.settings_files import checked
+from tallystick_cluster.dev import console
 from tallystick_cluster.dev.directory import CUSTOMER, SHOP, UNIT, DevMarket
 from tallystick_cluster.interrupts import ENDING
 from tallystick_cluster.layout import free_addresses
@@ -91,6 +92,7 @@ def settings_of(
                 name=SHOP,
             )
         note_account(load_book(place.directory), settings)
+        settings = console.set_up(place, client, settings)
         if not place.api_key:
             account, owner = f"{CUSTOMER}.{UNIT}", place.owner(CUSTOMER)
             before = len(ApiKeys(place.gateway).all())  # keys left by an interrupted start

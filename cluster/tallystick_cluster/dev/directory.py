@@ -17,12 +17,14 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
-from tallystick import Client, Signer, read_key_file
+from tallystick import Client, KeyFile, Signer, SigningKey, read_key_file, write_key_file
 from tallystick.cli.commands.marketplace import carry_out
 from tallystick.cli.support.options import session
+from tallystick.environment import MACHINE
 from tallystick.errors import ConfigurationError, InvalidArgument
 from tallystick.marketplace import JOURNAL_SUFFIX, MARKET, PLAN_FILE, TREASURY, Journal, Plan
 from tallystick.profile import FILE_NAME, KEYS_DIRECTORY, write_profile
+from tallystick.texts.address_book import load_book
 from tallystick.texts.text_files import read_json, write_text
 from tallystick_cluster import manage
 from tallystick_cluster.layout import CLUSTER_FILE, ClusterLayout, create_cluster
@@ -34,7 +36,8 @@ UNIT: Final = "USD"
 RESERVED_NAMES: Final = (SHOP, CUSTOMER, MARKET, TREASURY, "operator")
 _NOTES: Final = "dev.json"
 _DECIMALS: Final = 9
-_FUNDS: Final = 100 * 10**_DECIMALS
+USD: Final[int] = 10**_DECIMALS  # in minor units
+_FUNDS: Final = 100 * USD
 _PLAN: Final = Plan({}, {UNIT: _DECIMALS}, (SHOP,), (CUSTOMER,), {UNIT: _FUNDS})
 
 
@@ -48,8 +51,20 @@ class DevMarket:
     def gateway(self) -> Path:
         return self.directory / "gateway"
 
+    def key_file(self, name: str) -> Path:
+        return self.directory / KEYS_DIRECTORY / f"{name}.key"
+
     def owner(self, name: str) -> Signer:
-        return read_key_file(self.directory / KEYS_DIRECTORY / f"{name}.key").signer()
+        return read_key_file(self.key_file(name)).signer()
+
+    def register(self, client: Client, name: str) -> Signer:
+        """Registers a principal with a key file and a name, unless an earlier start has."""
+        if not self.key_file(name).exists():
+            key, book = SigningKey(MACHINE.random_bytes(32)), load_book(self.directory)
+            book.principals[name] = client.principals.register(key).id
+            book.save()
+            write_key_file(self.key_file(name), KeyFile(key, book.principals[name], name))
+        return self.owner(name)
 
     def client(self) -> Client:
         """Creates a client that signs as the operator."""
@@ -79,7 +94,7 @@ class DevMarket:
         plan = self.directory / PLAN_FILE
         steps = Journal.load(plan.with_name(f"{plan.stem}{JOURNAL_SUFFIX}")).steps
         for name in (each for each in names if f"principal {each}" not in steps):
-            path = self.directory / KEYS_DIRECTORY / f"{name}.key"
+            path = self.key_file(name)
             if path.exists() and read_key_file(path).principal is not None:
                 raise InvalidArgument(
                     f"Cannot add the provider {name}: {path} already exists.",

@@ -1,0 +1,98 @@
+"""The console of `tallystick dev`: its settings, its float, the auditor's key and the logins."""
+
+import re
+from contextlib import closing
+from typing import Final
+
+from tallystick import (
+    AccountId,
+    Client,
+    KeyFile,
+    LimitOf,
+    Scope,
+    SigningKey,
+    read_key_file,
+    write_key_file,
+)
+from tallystick.environment import MACHINE
+from tallystick.marketplace import TREASURY
+from tallystick.texts.address_book import AccountEntry, load_book
+from tallystick.texts.text_files import read_text, write_text
+from tallystick_cluster.dev.directory import SHOP, UNIT, USD, DevMarket
+from tallystick_gateway import Settings
+from tallystick_gateway.api_keys import hash_of
+from tallystick_gateway.logins import CONSOLE_PATH, Login, Logins, Role, origin_of, staff_login
+from tallystick_gateway.settings import FILE_NAME, Console, TopUp, toml_section
+from tallystick_gateway.store.database import Database
+from tallystick_gateway.top_up import new_batch_id, open_float
+from tallystick_gateway.top_up.codes import Codes
+
+# No provider's name has a dot.
+AUDIT_KEY: Final = "operator.audit"
+_FLOAT: Final = f"{SHOP}.float"
+CODE_USD: Final = 10
+_FLOAT_FUNDS: Final = 10_000 * USD
+_DAILY_LIMIT: Final = 1_000 * USD  # of top-ups, and of the shop's refunds
+_LINK_LIFE_S: Final = 12 * 3_600
+
+
+def set_up(place: DevMarket, client: Client, settings: Settings) -> Settings:
+    """Adds what is missing for the console, and returns the settings with it.
+
+    `gateway.toml` gets them too, with this start's address, for `tallystick console link`.
+    """
+    path = place.gateway / FILE_NAME
+    text = re.sub("(?m)^listen *=.*\n", "", read_text(path))
+    lines = [f'listen = "{settings.listen}"', text.rstrip("\n")]
+    if settings.console is None:
+        settings = settings.model_copy(update={"console": Console()})
+        lines += toml_section("console", {})
+    if settings.top_up is None:
+        meter = LimitOf.key(read_key_file(settings.file(settings.key)).key.public_key)
+        client.limits.set(meter, UNIT, _DAILY_LIMIT, signer=place.owner(SHOP))
+        top_up = _open_float(place, client)
+        settings = settings.model_copy(update={"top_up": top_up})
+        lines += toml_section("top_up", {"account": top_up.account})
+    write_text(path, "\n".join(lines) + "\n")
+    if not place.key_file(AUDIT_KEY).exists():
+        key = SigningKey(MACHINE.random_bytes(32))
+        client.keys.add(key, Scope.AUDIT)
+        write_key_file(place.key_file(AUDIT_KEY), KeyFile(key, client.principal, AUDIT_KEY))
+    return settings
+
+
+def with_options(settings: Settings, options: Console) -> Settings:
+    """Returns the settings with those of the console's fields that were passed to `options`."""
+    changed = (settings.console or options).model_copy(
+        update=options.model_dump(exclude_unset=True)
+    )
+    return settings.model_copy(update={"console": changed})
+
+
+def _open_float(place: DevMarket, client: Client) -> TopUp:
+    owner = place.register(client, _FLOAT)
+    top_up = open_float(client, place.gateway, owner=owner, unit=UNIT, daily_limit=_DAILY_LIMIT)
+    account, book = AccountId(bytes.fromhex(top_up.account)), load_book(place.directory)
+    client.units.issue(UNIT, account, _FLOAT_FUNDS, signer=place.owner(TREASURY))
+    book.accounts[f"{_FLOAT}.{UNIT}"] = AccountEntry(account, UNIT)
+    book.save()
+    return top_up
+
+
+def create_logins(
+    place: DevMarket, settings: Settings, provider: str
+) -> tuple[str, dict[str, str], str]:
+    """Returns the console's URL, a new login link for each role, and a new redemption code."""
+    origin = origin_of(settings)
+    with closing(Database(place.gateway)) as database:
+        logins = (
+            Login(Role.CUSTOMER, hash_of(place.api_key)),
+            Login(Role.SELLER),
+            staff_login(database, settings, Role.PROVIDER, provider),
+            Login(Role.OPERATOR),
+        )
+        links = {
+            x.role.value: Logins(database).create_link(origin, x, _LINK_LIFE_S) for x in logins
+        }
+        (code,) = Codes(database).create(CODE_USD * USD, 1, 0, "tallystick dev", new_batch_id())
+    return f"{origin}{CONSOLE_PATH}/", links, code
