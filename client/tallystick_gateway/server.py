@@ -156,7 +156,7 @@ async def open_service(
             read_deadline_s=limits.RESERVE_DEADLINE_S,
         )
     )
-    own, unit = await _own_provider(client, settings)
+    own, unit = await own_provider(client, settings)
     await asyncio.to_thread(database.bind, own.payee.account.hex())
     if os.environ.get(SECRET_VARIABLE) and (directory / SECRET_FILE).exists():
         _LOG.warning("The file `secret` is still in use. Run `tallystick gateway rotate-secret`.")
@@ -201,7 +201,7 @@ async def open_service(
     return service
 
 
-async def _own_provider(client: AsyncClient, settings: Settings) -> tuple[Provider, UnitId]:
+async def own_provider(client: AsyncClient, settings: Settings) -> tuple[Provider, UnitId]:
     row = await client.accounts.get(settings.account)
     if row is None or row.owner != client.principal:
         raise ConfigurationError(

@@ -3,7 +3,7 @@
 import asyncio
 import json
 import re
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Annotated, Final
 
@@ -14,7 +14,7 @@ from tallystick.errors import ConfigurationError, InvalidArgument
 from tallystick.texts.settings_files import checked
 from tallystick_cluster import manage
 from tallystick_cluster.commands.error_conversion import reason_of
-from tallystick_cluster.dev import console, demo_gateway
+from tallystick_cluster.dev import console, demo_gateway, sample_clock
 from tallystick_cluster.dev import directory as place
 from tallystick_cluster.errors import ClusterError
 from tallystick_cluster.interrupts import ended_by_signals
@@ -84,6 +84,13 @@ _Port = Annotated[
 ]
 
 _TimeZone = Annotated[str, typer.Option(help="Time zone of the console's days. Default: UTC.")]
+_SampleTraffic = Annotated[
+    bool,
+    typer.Option(
+        "--sample-traffic",
+        help="Fill the ledger with calls from a public trace, once. A new ledger gets 30 days.",
+    ),
+]
 _Json = Annotated[
     bool,
     typer.Option(
@@ -120,6 +127,7 @@ def dev(
     ] = None,
     port: _Port = 8080,
     time_zone: _TimeZone = "",
+    sample_traffic: _SampleTraffic = False,
     as_json: _Json = False,
 ) -> None:
     """Run a local development ledger and a gateway that charges for model calls, until Ctrl-C.
@@ -128,15 +136,14 @@ def dev(
     """
     servers = _servers(upstream, secret, provider or [], has_model=bool(model or prices))
     has_second = not (upstream or provider or prices)
-    default = {model or demo_gateway.MODEL: demo_gateway.PRICES}
-    sold = read_prices(prices, place.UNIT) if prices else default
-    # the first model with an output price
-    first = model or max(sold, key=lambda each: "output" in sold[each])
-    if first not in sold:
-        raise InvalidArgument(f"{prices} has no price for {first}.")
-    pages = checked(Console, {"time_zone": time_zone} if time_zone else {}, "The options")
-    others = [demo_gateway.SECOND_PROVIDER] if has_second else [*servers.providers]
     where = manage.cluster_directory(directory)
+    had_samples = place.DevMarket(where).has_sample_traffic
+    given = {"time_zone": time_zone} if time_zone else {}
+    if sample_traffic or had_samples:
+        given["notice"] = sample_clock.NOTICE
+    pages = checked(Console, given, "The options")
+    sold, first = _models(model, prices, with_samples=has_second and bool(pages.notice))
+    others = [demo_gateway.SECOND_PROVIDER] if has_second else [*servers.providers]
     demo_gateway.ignore_database_variables()
 
     def ready(url: str) -> None:
@@ -149,7 +156,10 @@ def dev(
     if not as_json:
         typer.echo(f"Starting a ledger in {where} …", err=True)
     try:
-        with suppress(KeyboardInterrupt), ended_by_signals(), place.running(where) as there:
+        with suppress(KeyboardInterrupt), ended_by_signals(), ExitStack() as stack:
+            if sample_traffic and not had_samples:
+                sample_clock.write_sample_traffic(where)
+            there = stack.enter_context(place.running(where))
             listen = f"{HOST}:{port}"
             listen = listen if port and not is_taken(listen) else free_addresses(1)[0]
             settings, demo = demo_gateway.settings_of(
@@ -160,6 +170,20 @@ def dev(
     except (ClusterError, OSError) as error:
         advice = "" if isinstance(error, OSError) else f"See node.log in {where / 'node-1'}."
         raise CommandFailed(f"{reason_of(error)}.", advice=advice) from error
+
+
+def _models(
+    model: str, prices: Path | None, *, with_samples: bool
+) -> tuple[dict[str, dict[str, str]], str]:
+    """Returns the prices of the models to sell, and the model for the examples."""
+    default = {model or demo_gateway.MODEL: demo_gateway.PRICES}
+    default |= demo_gateway.SAMPLE_PRICES if with_samples else {}
+    sold = read_prices(prices, place.UNIT) if prices else default
+    # the first model with an output price
+    first = model or max(sold, key=lambda each: "output" in sold[each])
+    if first not in sold:
+        raise InvalidArgument(f"{prices} has no price for {first}.")
+    return sold, first
 
 
 def _servers(

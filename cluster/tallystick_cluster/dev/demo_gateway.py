@@ -10,6 +10,7 @@ import signal
 from collections.abc import Callable, Mapping
 from contextlib import AsyncExitStack, closing
 from dataclasses import dataclass, field
+from decimal import Decimal
 from typing import Final
 
 from tallystick import Client
@@ -30,8 +31,11 @@ from tallystick_gateway.store.encryption import OLD_SECRET_VARIABLE, SECRET_VARI
 MODEL: Final = "demo"
 PRICES: Final = {"input": "0.15", "output": "0.60"}
 SECOND_PROVIDER: Final = "other-shop"
-# Higher for each meter, so that `shop` serves every call that does not ask for a provider.
-_SECOND_PRICES: Final = {"input": "0.30", "output": "1.20"}
+SAMPLE_PRICES: Final = {
+    MODEL: PRICES,
+    "demo-medium": {"input": "1.00", "output": "4.00"},
+    "demo-large": {"input": "5.00", "output": "25.00"},
+}
 _MAX_OUTPUT: Final = 4_096
 
 Prices = Mapping[str, Mapping[str, str]]  # by model and meter
@@ -71,7 +75,10 @@ def settings_of(
     routes = _routes(url, prices, secret_variable=servers.secret_variable, running_usage=bool(demo))
     joining = {name: _routes(each, prices) for name, each in servers.providers.items()}
     if has_second:
-        higher = dict.fromkeys(prices, _SECOND_PRICES)
+        higher = {  # so that `shop` serves every call that does not ask for a provider
+            model: {meter: str(2 * Decimal(price)) for meter, price in priced.items()}
+            for model, priced in prices.items()
+        }
         joining[SECOND_PROVIDER] = _routes(url, higher, running_usage=True)
     place.register_providers(tuple(joining))
     shop = place.owner(SHOP)

@@ -80,6 +80,10 @@ class DevMarket:
         """The accounts of the providers that `tallystick dev` has added to the gateway."""
         return list(self._notes().get("provider_accounts", ()))
 
+    @property
+    def has_sample_traffic(self) -> bool:
+        return bool(self._notes().get("has_sample_traffic"))
+
     def note(self, **values: object) -> None:
         """Saves values in `dev.json` for later starts."""
         text = json.dumps(self._notes() | values) + "\n"
