@@ -1,4 +1,4 @@
-"""Credits one payment, and is killed at a step: `python -m tests.top_up.killed DIR STEP ACCOUNT`."""
+"""Credits one payment, and is killed at a step. The arguments are DIRECTORY STEP ACCOUNT."""
 
 import asyncio
 import os

@@ -41,6 +41,7 @@ def test_the_commands_on_the_page_work(run: Run, page: str):
         said[" ".join(words[:2])] = json.loads(ran.out or "{}")
     listed = said["top-up list"]
     assert [listed[x] for x in ("credited", "float_available")] == ["130.00", "70.00"]
+    assert listed["daily_remaining"] == "1870.00"
     assert said["top-up retry"] == {"credited": 1, "pending": 0}
     assert len({*said["top-up codes"]["codes"]}) == 100
     with Path("bank.csv").open() as file:

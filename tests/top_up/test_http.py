@@ -41,7 +41,8 @@ async def ann(shop: Shop, monkeypatch) -> bytes:
     return await shop.account()
 
 
-def event(account: bytes, type="checkout.session.completed", livemode=True, **fields) -> str:  # noqa: A002
+def event(account: bytes, livemode=True, **fields) -> str:
+    kind = fields.pop("type", "checkout.session.completed")
     session = {
         "id": "cs_live_1",
         "object": "checkout.session",
@@ -57,8 +58,8 @@ def event(account: bytes, type="checkout.session.completed", livemode=True, **fi
         "payment_status": "paid",
         "status": "complete",
     }
-    head = {"id": f"evt_{type}", "object": "event", "created": 1, "livemode": livemode}
-    return json.dumps(head | {"type": type, "data": {"object": session | fields}}, indent=2)
+    head = {"id": f"evt_{kind}", "object": "event", "created": 1, "livemode": livemode}
+    return json.dumps(head | {"type": kind, "data": {"object": session | fields}}, indent=2)
 
 
 def signed(body: str, secret: str = SECRET, age_s: int = 0) -> str:

@@ -17,6 +17,7 @@ from tallystick import (
     Outcome,
     Scope,
     Signer,
+    Transfer,
 )
 from tallystick.building.references import reference_number
 from tallystick.environment import MACHINE
@@ -26,7 +27,6 @@ from tallystick_gateway.settings import TopUp
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.schema import FLOAT_TRANSFERS
 from tallystick_gateway.top_up.payments import Credit, require_amount
-from tallystick_ledger.records import Transfer
 
 _TRANSFERS: Final = HistoryFilter(kinds=(Kind.TRANSFER,), outcome=Outcome.EXECUTED)
 

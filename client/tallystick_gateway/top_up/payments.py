@@ -14,8 +14,8 @@ from sqlalchemy import ColumnElement, RowMapping, select
 from tallystick import AccountId, InvalidArgument
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.schema import CREDITS
-from tallystick_ledger.limits import MAX_U128
 
+NO_ACCOUNT: Final = AccountId(bytes(16))
 NS_PER_S: Final = 1_000_000_000
 MAX_NOTE_CHARACTERS: Final = 200
 MAX_ID_CHARACTERS: Final = 255  # as Stripe's
@@ -29,7 +29,7 @@ class Credit:
     Attributes:
         source: Who took the payment, such as `bank`, `stripe` or `code`.
         payment_id: Its id there.
-        account: The account to credit; all zeros if the payment named none.
+        account: The account to credit; `NO_ACCOUNT` if the payment named none.
         amount: In minor units.
         created_at_ns: When it was first recorded. Also the cursor of `TopUps.credits`.
         sequence: The transfer's sequence number; 0 while it is pending, or if it has failed.
@@ -163,7 +163,7 @@ def _same_id(credit: Credit) -> tuple[ColumnElement[bool], ...]:
 
 
 def require_amount(amount: int) -> None:
-    if type(amount) is not int or not 0 < amount <= MAX_U128:
+    if type(amount) is not int or not 0 < amount < 2**128:
         raise InvalidArgument("Invalid amount. Expected more than 0 and below 2**128 minor units.")
 
 

@@ -22,6 +22,7 @@ from sqlalchemy import select
 from tallystick import (
     AccountId,
     AsyncClient,
+    Code,
     FundsHeld,
     InsufficientFunds,
     InvalidArgument,
@@ -32,6 +33,7 @@ from tallystick import (
     RecordRefused,
     Stored,
     TallystickError,
+    Transfer,
 )
 from tallystick.building.references import reference_number
 from tallystick.profile import load_signer
@@ -50,11 +52,7 @@ from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.schema import CUSTOMERS
 from tallystick_gateway.top_up.codes import CODE_SOURCE, CodeBatch, Codes, new_batch_id
 from tallystick_gateway.top_up.float_account import FloatHistory
-from tallystick_gateway.top_up.payments import Credit, Payments, require_amount
-from tallystick_ledger.codes import Code
-from tallystick_ledger.ids import NO_ID, Amount
-from tallystick_ledger.limits import ID_BYTES
-from tallystick_ledger.records import Transfer
+from tallystick_gateway.top_up.payments import NO_ACCOUNT, Credit, Payments, require_amount
 
 CREDIT_TIMEOUT_S: Final = 15  # a browser or Stripe is waiting; the payment then stays pending
 MAX_ATTEMPTS: Final = 8  # one is repeated only if another process has changed the row
@@ -119,7 +117,7 @@ class TopUps:
             CreditFailed: The account cannot receive it. It may be credited to another one.
         """
         require_amount(amount)
-        if len(account) != ID_BYTES or account in {NO_ID, self._float}:
+        if len(account) != len(NO_ACCOUNT) or account in {NO_ACCOUNT, self._float}:
             raise InvalidArgument(f"Invalid account: {account.hex()}. Expected a customer's.")
         values = source, payment_id, account, amount
         is_new = await asyncio.to_thread(self._payments.record, *values, note)
@@ -129,7 +127,7 @@ class TopUps:
         self, source: str, payment_id: str, amount: int, note: str, failure: str
     ) -> None:
         """Records a payment that has no account, unless it is known, for the seller to assign."""
-        values = source, payment_id, AccountId(NO_ID), amount, note, failure
+        values = source, payment_id, NO_ACCOUNT, amount, note, failure
         await asyncio.to_thread(self._payments.record, *values)
 
     async def retry_pending(self) -> int:
@@ -227,7 +225,7 @@ class TopUps:
         return {
             "source": credit.source,
             "payment_id": credit.payment_id,
-            "account": None if credit.account == NO_ID else credit.account.hex(),
+            "account": None if credit.account == NO_ACCOUNT else credit.account.hex(),
             "amount": self.decimal(credit.amount),
             "unit": self._unit,
             "status": credit.status,
@@ -291,7 +289,7 @@ class TopUps:
             if credit.amount > min(available, available if remaining is None else remaining):
                 raise _exhausted(is_empty=credit.amount > available)
         draft, key = self._client.draft(self._signer), reference_number(credit.idempotency_key)
-        draft.add(Transfer(self._float, credit.account, Amount(credit.amount), key, unique=True))
+        draft.add(Transfer(self._float, credit.account, credit.amount, key, unique=True))
         new = draft.seal()
         if await asyncio.to_thread(self._payments.swap, credit, envelope, envelope=new.envelope):
             receipt = await self._client.submit(new, signer=self._signer)
