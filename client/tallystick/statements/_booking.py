@@ -199,7 +199,12 @@ class Batch:
         for key, hold in self._changed.items():
             self._rows["origin"].append((self._account, key, *_hold_row(hold)))
         for table, rows in self._rows.items():
-            self._db.executemany(_INSERTS[table], rows)
+            # `sqlite3` looks for an adapter for each `bytes`, but not for a `bytearray`.
+            columns = [
+                map(bytearray, each) if isinstance(each[0], bytes) else each
+                for each in zip(*rows, strict=True)
+            ]
+            self._db.executemany(_INSERTS[table], zip(*columns, strict=True))
         if charges := self._rows["charge"]:
             _sums.roll_up(self._db, self._account, from_ns=charges[0][3])
             self._db.execute(
