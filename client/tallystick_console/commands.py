@@ -1,13 +1,15 @@
 """`tallystick console`: login links for a gateway's console, and the auditor's console."""
 
 from enum import StrEnum
+from pathlib import Path
 from typing import Annotated
 
 import typer
 
 from tallystick.cli.support.formatting import counted
-from tallystick.cli.support.options import JsonOption
+from tallystick.cli.support.options import JsonOption, KeyOption, ProfileOption
 from tallystick.cli.support.output import Report
+from tallystick.cli.support.report_period import ZoneOption
 from tallystick_gateway.cli.shared import DIRECTORY, Directory, keys_in
 from tallystick_gateway.logins import LINK_LIFE_S, Logins, Role, origin_of, staff_login
 from tallystick_gateway.settings import Settings
@@ -56,3 +58,25 @@ def logout(
     database, settings = keys_in(directory).database, Settings.load(directory)
     count = Logins(database).end_all(staff_login(database, settings, Role(role), provider))
     Report({"ended": count}, f"Ended {counted(count, 'login')}.").print(as_json=as_json)
+
+
+@app.command()
+def audit(
+    profile: ProfileOption = None,
+    key: KeyOption = None,
+    directory: Annotated[
+        Path, typer.Option("--dir", help="Directory for this console's logins and totals.")
+    ] = Path("tallystick-audit"),
+    listen: Annotated[str, typer.Option(help="Address to serve at.")] = "127.0.0.1:8091",
+    url: Annotated[
+        str | None, typer.Option(help="Public address, if a TLS proxy is in front.")
+    ] = None,
+    zone: ZoneOption = "UTC",
+) -> None:
+    """Serve a read-only console for the whole ledger, and print a link that logs in once.
+
+    Requires an AUDIT key, and no gateway.
+    """
+    from tallystick_console.audit import run  # noqa: PLC0415 - slow, and `link` does not need it
+
+    run(profile, key, directory, listen, url, zone, typer.echo)

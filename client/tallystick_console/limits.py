@@ -24,6 +24,16 @@ RETRY_TOP_UPS_EVERY_S: Final = 30.0
 MAX_CACHED_NAMES: Final = 100_000
 MAX_SEARCHED_HOLDS: Final = 2_000  # for the hold and the quote behind one call
 
+# The operator's and the auditor's pages. Nodes log each read of an AUDIT key, and keep a million.
+NODES_EVERY_S: Final = 3.0
+AUDIT_EVERY_S: Final = 30.0  # while somebody looks
+AUDIT_IDLE_EVERY_S: Final = 900.0
+SAVE_TOTALS_EVERY_S: Final = 30.0
+RELOAD_AFTER_S: Final = 2
+MAX_AUDIT_READS: Final = 1_000  # of each node
+MAX_OPERATOR_ACTS: Final = 200
+MAX_BACKUP_AGE_S: Final = 26 * 3_600  # as in `tallystick status`
+
 # Pages.
 ROWS_PER_PAGE: Final = 50
 TOP_ROWS: Final = 20

@@ -19,7 +19,7 @@ TILL, ALICE = AccountId(b"T" * 16), PrincipalId(b"A" * 16)
 SECOND_NS = 1_000_000_000
 
 
-def said(raft_id: int, *seconds: int) -> trail._Trail:
+def said(raft_id: int, *seconds: int) -> trail.NodeReads:
     asked = f"account={TILL.hex()} principal={ALICE.hex()} counterparty={'0f' * 16}"
     reads = tuple(
         AuditRead(
@@ -34,7 +34,7 @@ def said(raft_id: int, *seconds: int) -> trail._Trail:
         )
         for at in seconds
     )
-    return trail._Trail(f"node{raft_id}:1", reads, ReadsPage(reads, TimestampNs(0), raft_id))
+    return trail.NodeReads(f"node{raft_id}:1", reads, ReadsPage(reads, TimestampNs(0), raft_id))
 
 
 def opened(directory: Path) -> Any:
@@ -46,7 +46,7 @@ def opened(directory: Path) -> Any:
 
 
 def test_reads_of_all_nodes_are_one_list_in_names(tmp_path: Path) -> None:
-    silent = trail._Trail("node3:1", error=ConnectionFailed("Nobody there."))
+    silent = trail.NodeReads("node3:1", error=ConnectionFailed("Nobody there."))
     trails = [said(1, 5, 2, 1), said(2, 4, 3), silent]
     report = trail._report(opened(tmp_path), trails, 4, period_of("", "", "UTC"), oldest=False)
     assert report.table is not None
@@ -62,6 +62,6 @@ def test_reads_of_all_nodes_are_one_list_in_names(tmp_path: Path) -> None:
 
 
 def test_a_list_that_no_node_answered_for_is_none(tmp_path: Path) -> None:
-    silent = trail._Trail("node3:1", error=ConnectionFailed("Nobody there."))
+    silent = trail.NodeReads("node3:1", error=ConnectionFailed("Nobody there."))
     with pytest.raises(ConnectionFailed):
         trail._report(opened(tmp_path), [silent], 4, period_of("", "", "UTC"), oldest=False)

@@ -29,6 +29,7 @@ class Told:
 
     ledger_id: LedgerId
     state: State
+    records: list[HistoryRecord] = field(default_factory=list)  # with all their effects
     histories: dict[bytes, list[HistoryRecord]] = field(default_factory=lambda: defaultdict(list))
 
 
@@ -63,6 +64,10 @@ def _note(
         touched = {each.debit_account for each in effects}
         touched |= {each.credit_account for each in effects}
         sequence = done.first_sequence + index
+        at_ns, head = timestamp_ns + sequence - first, (None, None, None, result.code, 0, record)
+        made.records.append(
+            HistoryRecord(sequence, at_ns, False, *head, tuple(effects), _conts(records, index))
+        )
         for account in named | touched:
             own = tuple(e for e in effects if account in (e.debit_account, e.credit_account))
             is_mine = account in named

@@ -92,7 +92,7 @@ def reads(
             "until_ns": period.to_ns if until else 0,
             "oldest_first": oldest,
         }
-        trails = [_ask(opened, each, limit, wanted) for each in opened.client.endpoints]
+        trails = [reads_of_node(opened, each, limit, wanted) for each in opened.client.endpoints]
         options.print(_report(opened, trails, limit, period, oldest=oldest))
 
 
@@ -110,7 +110,7 @@ def operators(
     with options.session() as opened:
         names = Names.of(opened)
         acts = opened.client.trail.operators(oldest_first=oldest)
-        found = list(islice(_records(acts, names, period, oldest=oldest), limit))
+        found = list(islice(operator_records(acts, names, period, oldest=oldest), limit))
         shown, piped = [], []
         for data, phrase in found:
             number, operator, signer = (str(data[name]) for name in _COLUMNS)
@@ -127,7 +127,7 @@ def operators(
     )
 
 
-def _records(
+def operator_records(
     acts: Iterable[OperatorAct], names: Names, period: Period, *, oldest: bool
 ) -> Iterator[tuple[dict[str, Any], str]]:
     """Yields the JSON data and description of each operator record in the period."""
@@ -153,7 +153,7 @@ def _records(
 
 
 @dataclass(frozen=True, slots=True)
-class _Trail:
+class NodeReads:
     """One node's audit log entries, or the error from fetching them."""
 
     address: str
@@ -171,7 +171,7 @@ class _Trail:
         }
 
 
-def _ask(opened: Session, address: str, limit: int, wanted: dict[str, Any]) -> _Trail:
+def reads_of_node(opened: Session, address: str, limit: int, wanted: dict[str, Any]) -> NodeReads:
     found: list[AuditRead] = []
     try:
         # Fail fast if the node is down; the read itself would be retried for several seconds.
@@ -184,13 +184,13 @@ def _ask(opened: Session, address: str, limit: int, wanted: dict[str, Any]) -> _
             )
             found += page.reads
             if len(page.reads) < size or len(found) == limit:
-                return _Trail(address, found, page)
+                return NodeReads(address, found, page)
     except TallystickError as error:
-        return _Trail(address, error=error)
+        return NodeReads(address, error=error)
 
 
 def _report(
-    opened: Session, trails: Sequence[_Trail], limit: int, period: Period, *, oldest: bool
+    opened: Session, trails: Sequence[NodeReads], limit: int, period: Period, *, oldest: bool
 ) -> Report:
     """Merges the nodes' audit logs into one report, ordered by time.
 
@@ -204,13 +204,13 @@ def _report(
     each_node = [[(page.raft_id, read) for read in found] for page, found in answers]
     merged = merge(*each_node, key=lambda each: each[1].timestamp_ns, reverse=not oldest)
     shown = list(islice(merged, limit))
-    book = opened.book
     rows, piped = [], []
-    for node, read in shown:
+    asked = with_names([read.asked for _, read in shown], opened.book)
+    for (node, read), text in zip(shown, asked, strict=True):
         outcome = "answered" if read.answered else "refused"
         time = format_instant(read.timestamp_ns, period.zone)
         who = key_name(opened.directory, read.key)
-        what = f"{read.method} {_with_names(read.asked, book)}"
+        what = f"{read.method} {text}"
         piped.append((time, str(node), read.key.hex(), read.method, outcome, read.asked))
         rows.append((time, str(node), _short(who), what if read.answered else f"{what}: refused"))
     return Report(
@@ -227,7 +227,7 @@ def _report(
     )
 
 
-def _missing(opened: Session, trails: Sequence[_Trail]) -> Iterator[str]:
+def _missing(opened: Session, trails: Sequence[NodeReads]) -> Iterator[str]:
     """Yields a warning for each node whose audit log is missing from the report."""
     for each in trails:
         if each.error is not None:
@@ -246,10 +246,11 @@ def _data(read: AuditRead) -> dict[str, Any]:
     }
 
 
-def _with_names(text: str, book: AddressBook) -> str:
+def with_names(texts: Iterable[str], book: AddressBook) -> list[str]:
+    """Replaces the IDs in each text with their names in the address book."""
     names = {entry.id.hex(): name for name, entry in book.accounts.items()}
     names |= {known.hex(): name for name, known in book.principals.items()}
-    return _ID.sub(lambda found: names.get(found[0], found[0]), text)
+    return [_ID.sub(lambda found: names.get(found[0], found[0]), text) for text in texts]
 
 
 def _short(key: str) -> str:

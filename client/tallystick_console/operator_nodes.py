@@ -1,0 +1,50 @@
+"""The state of the ledger's nodes, as far as a client's key may read it."""
+
+from contextlib import suppress
+from dataclasses import dataclass
+
+from tallystick import Client
+from tallystick.cli.support.cluster_health import ClusterHealth, Probe, probe_all
+from tallystick.errors import ConfigurationError, TallystickError
+from tallystick.resources.proposals import Order
+from tallystick_console import limits
+
+
+@dataclass(frozen=True, slots=True)
+class Nodes:
+    """What `tallystick status` shows.
+
+    Attributes:
+        probes: What each address responded.
+        health: None if no node of this ledger responded.
+        problems: What needs a person, in English.
+        proposals: Those that wait for signatures; None if they could not be read.
+    """
+
+    probes: list[Probe]
+    health: ClusterHealth | None = None
+    problems: tuple[str, ...] = ()
+    proposals: list[Order] | None = None
+
+    @property
+    def leader(self) -> int:
+        """The leader's Raft ID according to the node with the latest term, or 0."""
+        statuses = [each.status for each in self.probes if each.status]
+        return max(statuses, key=lambda each: each.term).leader_raft_id if statuses else 0
+
+
+def read_nodes(client: Client) -> Nodes:
+    probes = [
+        Probe(each.address, error=ConfigurationError("it serves a different ledger."))
+        if each.status and each.status.ledger_id != client.ledger_id
+        else each
+        for each in probe_all(client, with_digest=False)
+    ]
+    if not any(each.status for each in probes):
+        return Nodes(probes)
+    voters = None if client.genesis is None else client.node_history.newest.voters
+    health, proposals = ClusterHealth(probes, voters), None
+    if health.details:  # proposals need the same kind of key
+        with suppress(TallystickError):
+            proposals = client.orders(deadline_s=limits.LEDGER_DEADLINE_S)
+    return Nodes(probes, health, tuple(health.problems(limits.MAX_BACKUP_AGE_S)), proposals)
