@@ -20,6 +20,7 @@ PACKAGES = (
     "tallystick_cluster",
     "tallystick_admin",
     "tallystick_demo",
+    "tallystick_console",
     "tallystick_core",
     "tallystick_bridge",
     "tallystick_gateway",

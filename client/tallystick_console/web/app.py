@@ -241,14 +241,14 @@ def _explained(visit: Visit, error: Exception) -> PageError:
     _ = visit.gettext
     if isinstance(error, PageError):
         return error
-    if isinstance(error, OutcomeUnknown):
-        return PageError(_("The ledger did not confirm this in time. It is safe to retry."), 503)
-    if isinstance(error, LEDGER_UNREACHABLE):
-        return PageError(_("The ledger is unreachable. Try again shortly."), 503)
-    if isinstance(error, DatabaseUnavailable):
-        return PageError(_("The database is unreachable. Try again shortly."), 503)
-    if isinstance(error, AccessDenied | UnknownKey):
-        return PageError(_("The ledger key that this needs has been revoked."), 403)
+    for kinds, status, message in (
+        (OutcomeUnknown, 503, _("The ledger did not confirm this in time. It is safe to retry.")),
+        (LEDGER_UNREACHABLE, 503, _("The ledger is unreachable. Try again shortly.")),
+        (DatabaseUnavailable, 503, _("The database is unreachable. Try again shortly.")),
+        ((AccessDenied, UnknownKey), 403, _("The ledger key that this needs has been revoked.")),
+    ):
+        if isinstance(error, kinds):
+            return PageError(message, status)
     if isinstance(error, RecordRefused):
         return PageError(_("The ledger refused this: %(code)s.", code=error.code), 409)
     log_bug(error)

@@ -36,7 +36,7 @@ def log_in(_: object, visit: Visit) -> Response:
         login: Login | None = Login(Role.CUSTOMER, hash_of(secret))
     else:
         login = site.logins.redeem_link(secret.rpartition("#")[2])
-    viewer = login and site.identify(login)
+    viewer = site.identify(login) if login else None
     if viewer is None:
         message = visit.gettext("This API key or link is invalid, used or expired.")
         raise PageError(message, 401)

@@ -181,6 +181,13 @@ class Visit:
             raise self.not_found()
         return self.viewer
 
+    @property
+    def payer(self) -> Payer:
+        """Who pays for the calls of a customer's login."""
+        if self.who.payer is None:
+            raise self.not_found()
+        return self.who.payer
+
     def gettext(self, message: str, **values: object) -> str:
         translated = text.translations(self.language).gettext(message)
         return translated % values if values else translated

@@ -49,7 +49,7 @@ from tallystick_gateway.settings import FREE
 FULL_PRICE: Final = 10_000  # discounts are in basis points
 _MILLION: Final = 1_000_000
 # A quote is used for one week and stays valid for the next. The ledger keeps 64 per customer.
-_QUOTE_PERIOD_NS: Final = 7 * 86_400 * 1_000_000_000
+QUOTE_PERIOD_NS: Final = 7 * 86_400 * 1_000_000_000
 # A quote's cap, in millions of tokens at its highest price: more than anybody uses in a week.
 _QUOTE_CAP_PRICES: Final = 1_000_000_000
 # The lowest price that a quote can have. No response is long enough to cost anything at it.
@@ -280,7 +280,7 @@ class Quotes:
         `discount` is in basis points. `is_single` leaves other models out, for a quote that travels
         in a header.
         """
-        period = time.time_ns() // _QUOTE_PERIOD_NS
+        period = time.time_ns() // QUOTE_PERIOD_NS
         key = customer, route, discount, is_single, period
         if key not in self._cache:
             model, table = route.model, self._tables.get(route)
@@ -388,7 +388,7 @@ class Quotes:
             self._unit,
             lines,
             cap=max(line.price for line in lines) * _QUOTE_CAP_PRICES,
-            not_after_ns=TimestampNs((period + 2) * _QUOTE_PERIOD_NS),
+            not_after_ns=TimestampNs((period + 2) * QUOTE_PERIOD_NS),
             environment=Environment(random_bytes=lambda count: nonce[:count]),
         )
 

@@ -1,0 +1,111 @@
+"""The console's process. A gateway starts it, and forwards the requests for `/console` to it.
+
+It reads the gateway's settings and its listening socket from the first line of its standard input,
+and exits when that is closed.
+"""
+
+import asyncio
+import json
+import logging
+import os
+import socket
+import sys
+import threading
+from contextlib import suppress
+from functools import partial
+from typing import Final
+
+import uvloop
+from starlette.requests import Request
+from starlette.responses import JSONResponse, Response
+from starlette.routing import Route
+
+from tallystick import AsyncClient, Client, TallystickError
+from tallystick.texts.timestamps import parse_zone
+from tallystick_console import limits, stripe_webhook
+from tallystick_console.console import Console
+from tallystick_console.pages import ALL_PAGES
+from tallystick_console.web.app import Application
+from tallystick_console.web.site import Site
+from tallystick_gateway import settings as gateway_settings
+from tallystick_gateway.api_keys import ApiKeys
+from tallystick_gateway.errors import log_bug
+from tallystick_gateway.logins import CONSOLE_PATH, Logins
+from tallystick_gateway.server import LOG_FORMAT
+from tallystick_gateway.settings import Settings
+from tallystick_gateway.store.database import Database
+from tallystick_gateway.top_up import TopUps
+
+_LOG: Final = logging.getLogger("tallystick.console")
+
+
+async def serve(settings: Settings, listening: socket.socket) -> None:
+    directory, own = settings.directory, settings.console or gateway_settings.Console()
+    keys = ApiKeys(directory, database=Database(directory, settings.database))
+    profile, key, deadline_s = (
+        settings.profile,
+        settings.file(settings.key),
+        limits.LEDGER_DEADLINE_S,
+    )
+    ledger = Client.from_profile(profile, key=key, read_deadline_s=deadline_s)
+    async_ledger = AsyncClient.from_profile(profile, key=key, read_deadline_s=deadline_s)
+    console = Console(settings, keys, ledger, async_ledger)
+    site = Site(
+        own.title,
+        parse_zone(own.time_zone),
+        own.url,
+        Logins(keys.database),
+        console.identify,
+        ALL_PAGES,
+        own.notice,
+        is_forwarded=True,
+        values={"unit": settings.unit, "exponent": console.exponent},
+    )
+    for work in (console.follower.run, console.balances.run):
+        threading.Thread(target=work, daemon=True).start()
+    routes, top_ups = [], console.top_ups
+    if top_ups and settings.top_up and settings.top_up.stripe:
+        receive = partial(_receive_event, top_ups, settings)
+        routes.append(Route(f"{CONSOLE_PATH}/stripe", receive, methods=["POST"]))
+    retries = top_ups and asyncio.create_task(_retry_top_ups(top_ups))
+    await Application(site, console, routes).serve(listening)
+    if retries:
+        retries.cancel()
+
+
+async def _receive_event(top_ups: TopUps, settings: Settings, request: Request) -> Response:
+    """The gateway limits the body's size."""
+    body, signature = await request.body(), request.headers.get("stripe-signature", "")
+    status, content = await stripe_webhook.receive(top_ups, settings, body, signature)
+    return JSONResponse(content, status)
+
+
+async def _retry_top_ups(top_ups: TopUps) -> None:
+    while True:
+        try:
+            with suppress(TallystickError):  # the ledger or the database is unreachable
+                await top_ups.retry_pending()
+        except Exception as error:  # noqa: BLE001 - the next round must still come
+            log_bug(error)
+        await asyncio.sleep(limits.RETRY_TOP_UPS_EVERY_S)
+
+
+def _exit_with_gateway() -> None:
+    os.read(0, 1)
+    os._exit(0)
+
+
+def main() -> None:
+    logging.basicConfig(format=LOG_FORMAT, level=logging.INFO)
+    given = json.loads(sys.stdin.buffer.readline())
+    threading.Thread(target=_exit_with_gateway, daemon=True).start()
+    try:
+        settings = Settings.model_validate(given["settings"])
+        uvloop.run(serve(settings, socket.socket(fileno=given["socket"])))
+    except TallystickError as error:
+        _LOG.error("The console cannot start: %s", error)
+        raise SystemExit(1) from None
+
+
+if __name__ == "__main__":
+    main()

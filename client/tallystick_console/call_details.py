@@ -1,0 +1,128 @@
+"""Reads from the ledger what the projection does not keep about one call: its hold, its prices,
+who counted its tokens, and its dispute.
+"""
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from itertools import islice
+from typing import Final
+
+from tallystick import (
+    AccountId,
+    Capture,
+    CaptureSource,
+    CardId,
+    Cause,
+    Client,
+    DisputeRow,
+    HistoryFilter,
+    HistoryRecord,
+    Kind,
+    NameId,
+    Outcome,
+    Reserve,
+    ServedUsage,
+    Signer,
+)
+from tallystick.statements.reports import Charge
+from tallystick_console import limits
+from tallystick_gateway.billing.pricing import QUOTE_PERIOD_NS
+from tallystick_ledger.records import Meter
+from tallystick_ledger.state_rows import QuoteRow
+
+_PAGE_RECORDS: Final = 100
+
+
+@dataclass(frozen=True, slots=True)
+class Details:
+    """`prices` are per million, by meter; empty if they can no longer be found. `from_grants` is
+    the part of the charge that the customer did not pay.
+    """
+
+    source: CaptureSource | None = None
+    hold: Reserve | None = None
+    hold_id: bytes = b""
+    prices: Mapping[NameId, int | None] | None = None
+    from_grants: int = 0
+    dispute: DisputeRow | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class CallReader:
+    """Reads a charge in the history of `account`, which is its customer's or its provider's."""
+
+    client: Client
+    charge: Charge
+    account: AccountId
+    signer: Signer
+
+    def details(self) -> Details:
+        charge, dispute = self.charge, self.dispute()
+        moment = HistoryFilter(since_ns=charge.timestamp_ns, until_ns=charge.timestamp_ns + 1)
+        entry = next(self._history(moment), None)
+        record = entry and entry.record
+        if entry is None or not isinstance(record, Capture | Meter):
+            return Details(dispute=dispute)
+        paid = (x for x in entry.effects if x.cause in {Cause.CAPTURE, Cause.METER})
+        own = sum(x.amount for x in paid if x.debit_account == charge.customer)
+        from_grants = charge.total.charged - own
+        if isinstance(record, Meter):
+            prices = self._card_prices(record.card, record.usage, charge.timestamp_ns)
+            return Details(None, None, b"", prices, from_grants, dispute)
+        found = next(((x, hold) for x, hold in self._holds(0) if x.made == record.hold), None)
+        hold, prices = found and found[1], None
+        if found and hold and hold.terms and record.usage:
+            held_at_ns = found[0].timestamp_ns
+            if any(hold.terms.card):
+                prices = self._card_prices(hold.terms.card, record.usage, held_at_ns)
+            else:
+                prices = self._quoted_prices(hold.terms.quote, held_at_ns)
+        return Details(record.source, hold, record.hold, prices, from_grants, dispute)
+
+    def dispute(self) -> DisputeRow | None:
+        return self.client.rows.get(DisputeRow, [self.charge.sequence], signer=self.signer)[0]
+
+    def _card_prices(
+        self, card: CardId, usage: ServedUsage, at_ns: int
+    ) -> Mapping[NameId, int | None] | None:
+        model = NameId(self.charge.model)
+        listed = self.client.cards.read(card, model=model)
+        return listed.prices(model, usage, at_ns) if listed else None
+
+    def _quoted_prices(self, quote: bytes, held_at_ns: int) -> Mapping[NameId, int | None] | None:
+        """The ledger prunes expired quotes, but the first hold that used one contains it. A gateway
+        signs a new quote each week, so that hold is usually the week's first.
+        """
+        (row,) = self.client.rows.get(QuoteRow, [quote], signer=self.signer)
+        holds = (hold for _, hold in self._holds(held_at_ns - held_at_ns % QUOTE_PERIOD_NS))
+        found = row or next(
+            (x.quote for x in holds if x.quote and x.terms and x.terms.quote == quote), None
+        )
+        lines = found.lines if found else ()
+        return {each.meter: each.price for each in lines if each.model == self.charge.model}
+
+    def _holds(self, since_ns: int) -> Iterator[tuple[HistoryRecord, Reserve]]:
+        """Yields the customer's holds at this provider before the charge: from `since_ns` on, or
+        without it, newest first.
+        """
+        charge = self.charge
+        other = charge.provider if self.account == charge.customer else charge.customer
+        wanted = HistoryFilter(
+            (Kind.RESERVE,), Outcome.EXECUTED, None, AccountId(other), since_ns, charge.timestamp_ns
+        )
+        entries = self._history(wanted, oldest_first=bool(since_ns))
+        for entry in islice(entries, limits.MAX_SEARCHED_HOLDS):
+            if isinstance(record := entry.record, Reserve):
+                yield entry, record
+
+    def _history(
+        self, wanted: HistoryFilter, *, oldest_first: bool = False
+    ) -> Iterator[HistoryRecord]:
+        yield from self.client.history(
+            self.account,
+            wanted=wanted,
+            oldest_first=oldest_first,
+            page_size=_PAGE_RECORDS,
+            with_conts=True,
+            signer=self.signer,
+        )

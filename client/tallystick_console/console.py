@@ -1,0 +1,147 @@
+"""What the pages of a gateway's console read: its database, the ledger and the projection."""
+
+import asyncio
+from collections.abc import Callable, Collection, Coroutine, Iterable
+from contextlib import suppress
+from dataclasses import dataclass
+from itertools import islice
+from typing import Any, Final, TypeVar
+
+from sqlalchemy import func, select
+
+from tallystick import AccountId, AsyncClient, CardId, Client, NameId, Signer, TallystickError
+from tallystick.statements.commission import fee_rate
+from tallystick_console import limits
+from tallystick_console.balances import Balances
+from tallystick_console.follower import Follower
+from tallystick_console.web.site import Viewer
+from tallystick_gateway.api_keys import ApiKey, ApiKeys
+from tallystick_gateway.billing.payer import Payee
+from tallystick_gateway.logins import Login, Role
+from tallystick_gateway.providers import Member, Members
+from tallystick_gateway.settings import Settings
+from tallystick_gateway.store.schema import CUSTOMERS, PROVIDERS, STATE
+from tallystick_gateway.top_up import TopUps
+
+_T = TypeVar("_T")
+_IDS_PER_QUERY: Final = 500
+_SHORT_ID_BYTES: Final = 6
+
+
+@dataclass(frozen=True, slots=True)
+class Provider:
+    """A provider with its METER key. `member` is None for the gateway's own."""
+
+    name: str
+    payee: Payee
+    member: Member | None = None
+
+
+class Console:
+    """Create it on the event loop, and use it from other threads. All methods block.
+
+    `ledger` and `async_ledger` sign with the gateway's own key by default.
+    """
+
+    def __init__(
+        self, settings: Settings, keys: ApiKeys, ledger: Client, async_ledger: AsyncClient
+    ) -> None:
+        self.settings = settings
+        self.keys = keys
+        self.database = keys.database
+        self.ledger = ledger
+        self.async_ledger = async_ledger
+        with self.database.connect() as connection:  # the settings may have only its name
+            self.account = AccountId(bytes.fromhex(connection.execute(select(STATE)).one().account))
+        self.exponent = len(str(ledger.read_amount(f"1 {settings.unit}"))) - 1
+        self.top_ups = TopUps(async_ledger, self.database, settings) if settings.top_up else None
+        self.follower = Follower(ledger, settings.directory, self._signers)
+        self.balances = Balances(keys, async_ledger, self.follower)
+        self._loop = asyncio.get_running_loop()
+        self._providers: tuple[object, dict[AccountId, Provider]] = (-1, {})
+        self._names: dict[bytes, str] = {b"": ""}
+        self._rates: dict[CardId, int] = {}
+
+    def run(self, work: Coroutine[Any, Any, _T]) -> _T:
+        return asyncio.run_coroutine_threadsafe(work, self._loop).result()
+
+    def providers(self) -> dict[AccountId, Provider]:
+        """Returns all providers by account, including removed ones. Their `totals` may be old."""
+        with self.database.connect() as connection:
+            revision = connection.scalar(select(func.max(PROVIDERS.c.revision)))
+        if revision != self._providers[0]:
+            own = Provider(self.settings.name, Payee(self.account, self.ledger.signer))
+            found = {self.account: own}
+            for member in Members(self.database).all():
+                file = member.file
+                payee = Payee(file.account_id, file.signer(file.meter_key), is_own=False)
+                found[payee.account] = Provider(file.name, payee, member)
+            self._providers = revision, found
+        return self._providers[1]
+
+    def visible_providers(self, viewer: Viewer) -> dict[AccountId, Provider]:
+        """Returns the providers whose sales a viewer may see, or may have paid."""
+        providers = self.providers().items()
+        return {account: x for account, x in providers if viewer.account in {None, account}}
+
+    def identify(self, login: Login) -> Viewer | None:
+        """Returns who a session belongs to; None once its key or its provider is gone."""
+        if login.role is Role.CUSTOMER:
+            found = self.keys.find_by_hash(login.subject)
+            if found is None or not found[0].is_valid:
+                return None
+            return Viewer(login, label_of(found[0]), *found)
+        if login.role is Role.PROVIDER:
+            account = AccountId(bytes.fromhex(login.subject)) if login.subject else self.account
+            provider = self.providers().get(account)
+            if provider is None or (provider.member and provider.member.is_removed):
+                return None
+            return Viewer(login, provider.name, account=account)
+        return Viewer(login) if login.role in {Role.SELLER, Role.OPERATOR} else None
+
+    def own_keys(self, viewer: Viewer) -> dict[bytes, ApiKey]:
+        """Returns a customer's API key and its children, by the tags of their calls."""
+        keys = [viewer.key, *self.keys.children(viewer.key)] if viewer.key else []
+        return {bytes.fromhex(each.tag): each for each in keys}
+
+    def names(self, ids: Iterable[bytes | None]) -> Callable[[bytes | None], str]:
+        """Returns a function for the texts of these models, meters and regions."""
+        if len(self._names) > limits.MAX_CACHED_NAMES:
+            self._names = {b"": ""}
+        known = self._names
+        if missing := {NameId(each) for each in ids if each and each not in known}:
+            with suppress(TallystickError):  # the page shows ids instead
+                known |= {x.id: x.text for x in self.ledger.names.get(missing).values()}
+        return lambda each: known.get(each or b"", short_id(each or b""))
+
+    def customer_names(self, viewer: Viewer, accounts: Collection[bytes]) -> dict[bytes, str]:
+        """Returns the names of accounts. Only the seller learns more than their ids."""
+        found = {each: short_id(each) for each in accounts}
+        if viewer.role is Role.SELLER:
+            found |= {x: each.name for x, each in self.providers().items() if x in found}
+            ids = (each.hex() for each in accounts)
+            with self.database.connect() as connection:
+                while part := [*islice(ids, _IDS_PER_QUERY)]:
+                    rows = connection.execute(
+                        select(CUSTOMERS).where(CUSTOMERS.c.account.in_(part))
+                    )
+                    found |= {bytes.fromhex(row.account): row.name for row in rows}
+        return found
+
+    def commission_rate(self, provider: Provider) -> int:
+        """Returns the commission that a provider has agreed to, in millionths."""
+        card = provider.member and provider.member.file.fee_card_id
+        if card and card not in self._rates and (listed := self.ledger.cards.read(card)):
+            self._rates[card] = fee_rate(listed) or 0
+        return self._rates.get(card, 0) if card else 0
+
+    def _signers(self) -> dict[AccountId, Signer]:
+        return {account: each.payee.signer for account, each in self.providers().items()}
+
+
+def label_of(key: ApiKey) -> str:
+    return key.label or key.name
+
+
+def short_id(value: bytes) -> str:
+    return value[:_SHORT_ID_BYTES].hex()

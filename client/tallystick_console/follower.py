@@ -1,0 +1,117 @@
+"""Keeps the projection current for the providers' accounts, and runs queries on it.
+
+Each account is read with its owner's METER key, so the console needs no AUDIT key.
+"""
+
+import logging
+import threading
+import time
+from collections.abc import Callable, Iterable, Mapping
+from concurrent.futures import ThreadPoolExecutor
+from enum import StrEnum
+from pathlib import Path
+from typing import Final, TypeVar
+
+from tallystick import AccessDenied, AccountId, Client, Signer, TallystickError
+from tallystick.statements import projection_sync, reports
+from tallystick.statements.sqlite_projection import Projection
+from tallystick_console import limits
+from tallystick_gateway.errors import log_bug
+
+_LOG: Final = logging.getLogger("tallystick.console")
+_T = TypeVar("_T")
+FILE_NAME: Final = "console.sqlite"
+
+
+class Agreement(StrEnum):
+    """Whether sums agree with the ledger's balances. Listed from the best to the worst."""
+
+    AGREES = "agrees"
+    BEHIND = "behind"
+    DIFFERS = "differs"
+
+
+class Follower:
+    def __init__(
+        self, client: Client, directory: Path, signers: Callable[[], Mapping[AccountId, Signer]]
+    ) -> None:
+        """`signers` returns the accounts to follow, each with a key that can read it."""
+        self._client = client
+        self._path = directory / FILE_NAME
+        self.signers = signers
+        self._local = threading.local()
+        self._readers = ThreadPoolExecutor(limits.REPORT_THREADS, "report")
+        self._exporter = ThreadPoolExecutor(1, "export")  # so that no page waits for an export
+        self._checks: dict[AccountId, tuple[bool, float]] = {}
+        self._problems: dict[AccountId | None, str] = {}
+        self._wake = threading.Event()
+        self._round = threading.Condition()
+        self._current_at = 0.0  # when the last finished round started
+
+    def run(self) -> None:
+        """Follows the ledger until the process ends."""
+        while True:
+            self._wake.clear()
+            started_at = time.monotonic()
+            self._try(None, self._follow_all)
+            with self._round:
+                self._current_at = started_at
+                self._round.notify_all()
+            self._wake.wait(limits.FOLLOW_EVERY_S)
+
+    def refresh(self, wait_s: float = limits.FRESH_WAIT_S) -> None:
+        """Waits at most `wait_s` until the projection has what the ledger has now."""
+        now = time.monotonic()
+        self._wake.set()
+        with self._round:
+            self._round.wait_for(lambda: self._current_at >= now, wait_s)
+
+    def read(self, query: Callable[[Projection], _T], *, is_export: bool = False) -> _T:
+        """Runs a query in one of the threads that own a connection."""
+        threads = self._exporter if is_export else self._readers
+        return threads.submit(lambda: query(self._projection())).result()
+
+    def agreement(self, accounts: Iterable[AccountId]) -> Agreement:
+        found, oldest = {Agreement.AGREES}, time.monotonic() - limits.STALE_AFTER_S
+        for account in accounts:
+            agrees, checked_at = self._checks.get(account, (True, oldest))
+            found |= {Agreement.BEHIND} if checked_at <= oldest else set()
+            found |= set() if agrees else {Agreement.DIFFERS}
+        return max(found, key=[*Agreement].index)
+
+    def _projection(self) -> Projection:
+        if not hasattr(self._local, "projection"):
+            self._local.projection = Projection(self._path, self._client.ledger_id)
+        projection: Projection = self._local.projection
+        return projection
+
+    def _follow_all(self) -> None:
+        for account, signer in self.signers().items():
+            self._try(account, self._follow, account, signer)
+
+    def _follow(self, account: AccountId, signer: Signer) -> None:
+        projection = self._projection()
+        try:
+            projection_sync.compare(self._client, projection, [account], signer)
+        except AccessDenied:
+            if signer is self._client.signer:
+                raise
+            if projection.followed(account) is None:
+                self._checks[account] = False, time.monotonic()  # its calls are missing
+                raise
+            # The provider has left. Its sums stay as they were when they were last compared.
+        self._checks[account] = reports.check(projection, account).agrees, time.monotonic()
+
+    def _try(self, account: AccountId | None, work: Callable[..., None], *values: object) -> None:
+        problem = ""
+        try:
+            work(*values)
+        except TallystickError as error:
+            problem = error.code
+            if problem != self._problems.get(account):
+                _LOG.warning("The console's reports are not current: %s", error)
+        except Exception as error:  # noqa: BLE001 - such as a full disk; the next round retries
+            problem = type(error).__name__
+            if problem != self._problems.get(account):
+                log_bug(error)
+        self._problems[account] = problem

@@ -1,0 +1,85 @@
+"""A customer's overview: balance, holds, limits, grants, and the month's spending."""
+
+import time
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import Final
+
+from starlette.responses import Response
+
+from tallystick import AccessDenied, AccountRow, GrantState, HoldRow, LimitRow, MandateRow, Signer
+from tallystick.statements import reports
+from tallystick.statements.reports import Dimension
+from tallystick_console import limits
+from tallystick_console.console import Console
+from tallystick_console.summaries import chart_of, selection_of, summarize
+from tallystick_console.web.site import Pages, Viewer, Visit
+from tallystick_console.web.text import translatable
+from tallystick_gateway.billing.payer import Payer, read_limits, read_mandate
+from tallystick_gateway.logins import Role
+
+PAGES: Final = Pages[Console]()
+
+
+@dataclass(slots=True)
+class Funds:
+    """What a customer can spend. Under mandates, no key of the gateway can read `account`."""
+
+    account: AccountRow | None = None
+    holds: list[HoldRow] = field(default_factory=list)
+    limits: list[LimitRow] = field(default_factory=list)
+    grants: list[GrantState] = field(default_factory=list)
+    mandates: list[tuple[str, MandateRow]] = field(default_factory=list)
+
+
+@PAGES.get("/account", Role.CUSTOMER, menu=translatable("Overview"))
+def overview(console: Console, visit: Visit) -> Response:
+    viewer, period = visit.who, visit.month()
+    funds = visit.attempt(lambda: _funds(console, viewer, visit.payer))
+    console.follower.refresh()
+    selection = selection_of(console, viewer, period)
+    by = Dimension.DAY, Dimension.MODEL, Dimension.COUNTERPARTY
+    sums = console.follower.read(lambda x: reports.sums(x, selection, *by, zone=period.zone))
+    summary = summarize(console, sums)
+    return visit.render(
+        "account",
+        period=period,
+        funds=funds,
+        now_ns=time.time_ns(),
+        providers=console.providers(),
+        summary=summary,
+        from_grants=summary.where(lambda x: x.counterparty != visit.payer.account).total().net,
+        chart=chart_of(summary, period),
+        agreement=console.follower.agreement(selection.accounts),
+    )
+
+
+def _funds(console: Console, viewer: Viewer, payer: Payer) -> Funds:
+    funds, providers, signer = Funds(), console.providers().values(), payer.signer
+    for provider in (each for each in providers if payer.mandate_to(each.payee)):
+        with suppress(AccessDenied):  # the provider has left
+            if row := console.run(read_mandate(console.async_ledger, payer, provider.payee)):
+                funds.mandates.append((provider.name, row))
+    if signer and (account := console.ledger.accounts.get(payer.account, signer=signer)):
+        payees = [each.payee for each in providers]
+        funds.account = account
+        funds.limits = console.run(read_limits(console.async_ledger, signer, account, payees))
+        funds.grants = [
+            each
+            for each in console.ledger.grants(signer=signer)
+            if (each.terms.grantee, each.account.unit) == (account.owner, account.unit)
+            and each.terms.is_open
+        ]
+        funds.holds = _own_holds(console, viewer, account, signer) if account.debits_pending else []
+    return funds
+
+
+def _own_holds(
+    console: Console, viewer: Viewer, account: AccountRow, signer: Signer
+) -> list[HoldRow]:
+    """Returns the newest open holds of the viewer's keys. The account can have others."""
+    holds, tags = console.ledger.holds, console.own_keys(viewer)
+    rows = holds.list_open(account.account, signer=signer)[::-1]
+    terms = holds.get_terms([each.hold for each in rows], signer=signer) if rows else []
+    own = [row for row, each in zip(rows, terms, strict=True) if each and each.end_user in tags]
+    return own[: limits.TOP_ROWS]

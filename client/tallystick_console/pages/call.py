@@ -1,0 +1,224 @@
+"""One call with its receipt, its dispute and its refunds, and the list of disputes."""
+
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from typing import Final
+
+from starlette.responses import Response
+
+from tallystick import (
+    AccessDenied,
+    AccountId,
+    CorrectionExceeds,
+    CorrectionReason,
+    CorrectionTooLate,
+    DisputeRefused,
+    DisputeRow,
+    FundsRefused,
+    LimitExceeded,
+    NameId,
+    RecordRefused,
+    ReferenceUsed,
+)
+from tallystick.prices.meters import BY_LABEL, Meter
+from tallystick.statements import reports
+from tallystick.statements.commission import MILLION
+from tallystick.statements.reports import Charge, EntryKind
+from tallystick_console import limits
+from tallystick_console.call_details import CallReader, Details
+from tallystick_console.console import Console
+from tallystick_console.errors import PageError
+from tallystick_console.pages.calls import ROLES, lines_of
+from tallystick_console.pages.forms import amount_field
+from tallystick_console.summaries import selection_of
+from tallystick_console.web.site import Pages, Visit
+from tallystick_console.web.text import decimal, translatable
+from tallystick_gateway.logins import Role
+from tallystick_ledger.limits import CORRECTION_WINDOW_NS
+
+PAGES: Final = Pages[Console]()
+_PAYEES: Final = (Role.SELLER, Role.PROVIDER)
+_ANSWER_WITHIN_NS: Final = 7 * 86_400 * 10**9
+_CLOCK_MARGIN_NS: Final = 60 * 10**9
+
+
+@PAGES.get("/calls/{sequence}", *ROLES)
+def call(console: Console, visit: Visit) -> Response:
+    console.follower.refresh()
+    charge, now_ns = _charge(console, visit), time.time_ns()
+    if charge.kind is EntryKind.CORRECTION and charge.cited:
+        return visit.redirect(f"/calls/{charge.cited}")
+    details = None
+    with suppress(AccessDenied):  # the provider has left
+        details = visit.attempt(_reader(console, visit, charge).details)
+    name, prices = console.names(charge.total.used), (details or Details()).prices or {}
+    meters = [
+        (name(meter), count, price, price and (count * price + MILLION // 2) // MILLION)
+        for meter, count in charge.total.used.items()
+        for price in [prices.get(NameId(meter))]
+    ]
+    dispute, rest = details and details.dispute, _rest(charge)
+    is_open = bool(dispute and dispute.is_open_at(now_ns))
+    return visit.render(
+        "call",
+        line=lines_of(console, visit.who, [charge])[0],
+        details=details,
+        meters=sorted(meters, key=lambda each: BY_LABEL.get(each[0], Meter.UNKNOWN)),
+        rest=rest,
+        most=decimal(
+            min(rest, dispute.disputed) if dispute and is_open else rest, console.exponent
+        ),
+        is_open=is_open,
+        is_too_old=now_ns >= charge.timestamp_ns + CORRECTION_WINDOW_NS - _CLOCK_MARGIN_NS,
+        agreement=console.follower.agreement([AccountId(charge.provider)]),
+    )
+
+
+@PAGES.get("/calls/{sequence}/receipt", *ROLES)
+def receipt(console: Console, visit: Visit) -> Response:
+    reader = _reader(console, visit, _charge(console, visit))
+    sequence = reader.charge.sequence
+    found = console.ledger.proofs.receipt(reader.account, sequence, signer=reader.signer)
+    if found is None:
+        raise visit.not_found()
+    headers = {"content-disposition": f'attachment; filename="{sequence}.tlog-proof"'}
+    return Response(found.encode(), headers=headers, media_type="text/plain")
+
+
+@PAGES.get("/genesis.bin", *ROLES)
+def genesis(console: Console, visit: Visit) -> Response:
+    """The ledger's genesis file, which `tallystick verify` needs."""
+    if console.ledger.genesis is None:
+        raise visit.not_found()
+    return Response(console.ledger.genesis.encode(), media_type="application/octet-stream")
+
+
+@PAGES.post("/calls/{sequence}/dispute", Role.CUSTOMER, form_page=call)
+def dispute(console: Console, visit: Visit) -> Response:
+    charge, signer = _charge(console, visit), visit.payer.signer
+    if signer is None:
+        raise PageError(visit.gettext("The gateway holds no key of yours. Use the command."), 403)
+    amount, reason = amount_field(console, visit, _rest(charge)), _reason(visit)
+    left_ns = charge.timestamp_ns + CORRECTION_WINDOW_NS - _CLOCK_MARGIN_NS - time.time_ns()
+    within_s = max(1, min(left_ns, _ANSWER_WITHIN_NS) // 10**9)
+    with _refusals(visit):
+        console.ledger.disputes.open(
+            charge.sequence,
+            amount,
+            reason,
+            answer_within_s=within_s,
+            signer=signer,
+            deadline_s=limits.WRITE_DEADLINE_S,
+        )
+    return visit.redirect(f"/calls/{charge.sequence}", done="disputed")
+
+
+@PAGES.post("/calls/{sequence}/refund", *_PAYEES, form_page=call)
+def refund(console: Console, visit: Visit) -> Response:
+    """The idempotency key has the remainder that the form showed. So two forms that showed the same
+    refund once, even in different browsers or at different replicas.
+    """
+    charge = _charge(console, visit)
+    shown = visit.number(visit.field("rest"), most=charge.total.charged)
+    amount, reason, done = amount_field(console, visit, shown), _reason(visit), "refunded"
+    with _refusals(visit):
+        try:
+            console.ledger.payments.refund(
+                charge.sequence,
+                amount,
+                reason,
+                idempotency_key=f"console refund {charge.sequence} of {shown}",
+                signer=_reader(console, visit, charge).signer,
+                deadline_s=limits.WRITE_DEADLINE_S,
+            )
+        except ReferenceUsed:
+            done = "repeated"
+    console.follower.refresh(limits.LEDGER_DEADLINE_S)
+    return visit.redirect(f"/calls/{charge.sequence}", done=done)
+
+
+@PAGES.post("/calls/{sequence}/answer", *_PAYEES, form_page=call)
+def answer(console: Console, visit: Visit) -> Response:
+    reader = _reader(console, visit, _charge(console, visit))
+    sequence, row = reader.charge.sequence, reader.dispute()
+    if not row or str(row.opened_at_ns) != visit.field("opened") or row.answered_at_ns:
+        raise PageError(visit.gettext("This dispute has been answered, or has lapsed."), 409)
+    amount = 0 if visit.field("reject") else amount_field(console, visit, row.disputed)
+    with _refusals(visit):
+        console.ledger.disputes.answer(
+            sequence, amount, signer=reader.signer, deadline_s=limits.WRITE_DEADLINE_S
+        )
+    console.follower.refresh(limits.LEDGER_DEADLINE_S)
+    return visit.redirect(f"/calls/{sequence}", done="refunded" if amount else "rejected")
+
+
+@PAGES.get("/disputes", *_PAYEES, menu=translatable("Disputes"))
+def disputes(console: Console, visit: Visit) -> Response:
+    providers, now_ns = console.visible_providers(visit.who), time.time_ns()
+    rows: list[DisputeRow] = []
+    for account, provider in providers.items():
+        with suppress(AccessDenied):  # it has left
+            found = console.ledger.disputes(signer=provider.payee.signer)
+            rows += [each for each in found if each.payee_account == account]
+    waiting = sorted((x for x in rows if x.is_open_at(now_ns)), key=lambda x: x.deadline_ns)
+    ended = sorted((x for x in rows if not x.is_open_at(now_ns)), key=lambda x: -x.opened_at_ns)
+    start = visit.number(visit.query("start"))
+    end = start + limits.ROWS_PER_PAGE
+    page, ended = waiting[start:end], ended[: limits.TOP_ROWS]
+    return visit.render(
+        "disputes",
+        waiting=page,
+        following=end if end < len(waiting) else 0,
+        ended=ended,
+        now_ns=now_ns,
+        providers=providers,
+        names=console.customer_names(visit.who, {x.payer_account for x in (*page, *ended)}),
+    )
+
+
+def _charge(console: Console, visit: Visit) -> Charge:
+    """Returns the charge in the path, if it is the viewer's."""
+    selection = selection_of(console, visit.who)
+    sequence = visit.number(visit.request.path_params["sequence"])
+    found = console.follower.read(lambda x: reports.charge(x, selection, sequence))
+    if found is None:
+        raise visit.not_found()
+    return found
+
+
+def _reader(console: Console, visit: Visit, charge: Charge) -> CallReader:
+    """Reads with the customer's own key if the viewer has one, and else with the provider's."""
+    payer, payee = visit.who.payer, console.providers()[AccountId(charge.provider)].payee
+    if payer and payer.signer:
+        return CallReader(console.ledger, charge, payer.account, payer.signer)
+    return CallReader(console.ledger, charge, payee.account, payee.signer)
+
+
+def _rest(charge: Charge) -> int:
+    return charge.total.charged - sum(each.total.given_back for each in charge.corrections)
+
+
+def _reason(visit: Visit) -> CorrectionReason:
+    return CorrectionReason.__members__.get(visit.field("reason"), CorrectionReason.OTHER)
+
+
+@contextmanager
+def _refusals(visit: Visit) -> Iterator[None]:
+    _ = visit.gettext
+    try:
+        yield
+    except RecordRefused as error:
+        for kind, message in (
+            (CorrectionExceeds, _("That is more than what is left of this charge.")),
+            (CorrectionTooLate, _("This call is more than 90 days old.")),
+            (DisputeRefused, _("The dispute has changed meanwhile. Check it below.")),
+            (
+                LimitExceeded,
+                _("This exceeds the refund limit of the gateway's key. Use the command."),
+            ),
+            (FundsRefused, _("The provider's balance is too low for this refund.")),
+        ):
+            if isinstance(error, kind):
+                raise PageError(message, 409) from error
+        raise

@@ -1,0 +1,156 @@
+"""The list of calls and corrections, with filters, and the same as CSV."""
+
+import csv
+import io
+from collections.abc import Iterator
+from dataclasses import dataclass, replace
+from typing import Final
+
+from starlette.responses import Response, StreamingResponse
+
+from tallystick.statements import reports
+from tallystick.statements.reports import Charge, Dimension, EntryKind, Selection
+from tallystick.texts.escaping import for_csv
+from tallystick.texts.timestamps import in_zone
+from tallystick_console import limits
+from tallystick_console.console import Console, label_of
+from tallystick_console.errors import PageError
+from tallystick_console.pages.forms import account_of
+from tallystick_console.summaries import Row, Summary, selection_of, summarize
+from tallystick_console.web.site import Pages, Period, Viewer, Visit
+from tallystick_console.web.text import decimal, translatable
+from tallystick_gateway.logins import Role
+
+PAGES: Final = Pages[Console]()
+ROLES: Final = (Role.CUSTOMER, Role.SELLER, Role.PROVIDER)
+_FILTERS: Final = ("from", "to", "model", "provider", "key", "customer")
+_COLUMNS: Final = (
+    *("time", "receipt", "kind", "corrects", "key", "customer", "customer_account", "provider"),
+    *("model", "input_tokens", "output_tokens", "estimated", "amount", "unit", "amount_steps"),
+)
+
+
+@dataclass(frozen=True, slots=True)
+class Line:
+    """A charge or a correction, with the names that its viewer may know."""
+
+    charge: Charge
+    row: Row
+    model: str
+    provider: str
+    customer: str
+    key: str
+
+    @property
+    def is_correction(self) -> bool:
+        return self.charge.kind is EntryKind.CORRECTION
+
+
+@PAGES.get("/calls", *ROLES, menu=translatable("Calls"))
+def calls(console: Console, visit: Visit) -> Response:
+    period, selection, by_model = _filtered(console, visit)
+    before, size = visit.number(visit.query("before")) or None, limits.ROWS_PER_PAGE
+    found = console.follower.read(
+        lambda projection: reports.charges(projection, selection, before=before, limit=size + 1)
+    )
+    model, chosen = visit.query("model"), () if visit.who.payer else selection.customers or ()
+    return visit.render(
+        "calls",
+        period=period,
+        lines=lines_of(console, visit.who, found[:size]),
+        following=found[size - 1].sequence if len(found) > size else 0,
+        total=by_model.where(lambda x: model in {"", by_model.name(x.model)}).total(),
+        filters={name: visit.query(name) for name in _FILTERS},
+        models={each: each for each in sorted({*by_model.by_model(), model} - {""})},
+        providers={x.name: x.name for x in console.visible_providers(visit.who).values()},
+        keys={tag.hex(): label_of(key) for tag, key in console.own_keys(visit.who).items()},
+        customers={x.hex(): name for x, name in console.customer_names(visit.who, chosen).items()},
+        agreement=console.follower.agreement(selection.accounts),
+    )
+
+
+@PAGES.get("/calls.csv", *ROLES)
+def calls_csv(console: Console, visit: Visit) -> Response:
+    period, selection, _ = _filtered(console, visit)
+    name = f"calls-{period.first}-{period.last}.csv"
+    headers = {"content-disposition": f'attachment; filename="{name}"'}
+    return StreamingResponse(
+        _csv(console, visit, selection), headers=headers, media_type="text/csv"
+    )
+
+
+def lines_of(console: Console, viewer: Viewer, charges: list[Charge]) -> list[Line]:
+    name = console.names(each for x in charges for each in (x.model, *x.total.used))
+    customers = console.customer_names(viewer, {each.customer for each in charges})
+    providers: dict[bytes, str] = {x: each.name for x, each in console.providers().items()}
+    keys = {tag: label_of(key) for tag, key in console.own_keys(viewer).items()}
+    return [
+        Line(
+            each,
+            Row().add(each.total, name),
+            name(each.model),
+            providers[each.provider],
+            customers[each.customer],
+            keys.get(each.end_user, ""),
+        )
+        for each in charges
+    ]
+
+
+def _filtered(console: Console, visit: Visit) -> tuple[Period, Selection, Summary]:
+    """Narrows the viewer's charges by the query. Also returns their sums for all models."""
+    first = visit.day(visit.query("from"), visit.today.replace(day=1))
+    period = Period(first, visit.day(visit.query("to"), max(first, visit.today)), visit.site.zone)
+    if period.last < period.first:
+        raise PageError(visit.gettext("The first day is after the last day."))
+    console.follower.refresh()
+    selection, providers = selection_of(console, visit.who, period), console.providers()
+    if provider := visit.query("provider"):
+        accounts = [each for each in selection.accounts if providers[each].name == provider]
+        selection = replace(selection, accounts=accounts)
+    if (key := visit.query("key")) and selection.end_users is not None:
+        selection = replace(selection, end_users=[x for x in selection.end_users if x.hex() == key])
+    if (customer := visit.query("customer")) and selection.customers is None:
+        selection = replace(selection, customers=[*filter(None, [account_of(customer)])])
+    sums = console.follower.read(lambda x: reports.sums(x, selection, Dimension.MODEL))
+    summary = summarize(console, sums)
+    if model := visit.query("model"):
+        models = [x.model for x in sums if x.model and summary.name(x.model) == model]
+        return period, replace(selection, models=models), summary
+    return period, selection, summary
+
+
+def _csv(console: Console, visit: Visit, selection: Selection) -> Iterator[str]:
+    def read(before: int | None) -> list[Charge]:
+        size = limits.EXPORT_PAGE_ROWS
+        return console.follower.read(
+            lambda x: reports.charges(x, selection, before=before, limit=size), is_export=True
+        )
+
+    yield f"\N{BYTE ORDER MARK}{','.join(_COLUMNS)}\r\n"  # Excel needs the mark for UTF-8
+    found = read(None)
+    while found:
+        page = io.StringIO()
+        csv.writer(page).writerows(
+            _cells(console, visit, each) for each in lines_of(console, visit.who, found)
+        )
+        yield page.getvalue()
+        found = read(found[-1].sequence)
+
+
+def _cells(console: Console, visit: Visit, line: Line) -> tuple[object, ...]:
+    charge, row = line.charge, line.row
+    names = line.key, line.customer, charge.customer.hex(), line.provider, line.model
+    return (
+        in_zone(charge.timestamp_ns, visit.site.zone).isoformat(),
+        charge.sequence,
+        charge.kind.name.lower(),
+        charge.cited or "",
+        *map(for_csv, names),
+        row.input,
+        row.output,
+        "yes" if charge.total.estimates else "no",
+        decimal(row.net, console.exponent),
+        for_csv(console.settings.unit),
+        row.net,
+    )

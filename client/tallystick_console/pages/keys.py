@@ -1,0 +1,67 @@
+"""A customer's API keys: the one that it logged in with, and that key's children."""
+
+from typing import Final
+
+from starlette.responses import Response
+
+from tallystick import InvalidArgument
+from tallystick.statements import reports
+from tallystick.statements.reports import Dimension
+from tallystick_console.console import Console
+from tallystick_console.errors import PageError
+from tallystick_console.summaries import selection_of, summarize
+from tallystick_console.web.site import Pages, Visit
+from tallystick_console.web.text import translatable
+from tallystick_gateway import limits
+from tallystick_gateway.administration import Administration
+from tallystick_gateway.errors import NameTaken, NotFound
+from tallystick_gateway.logins import Role
+
+PAGES: Final = Pages[Console]()
+
+
+@PAGES.get("/keys", Role.CUSTOMER, menu=translatable("API keys"))
+def keys(console: Console, visit: Visit, secret: str = "") -> Response:
+    console.follower.refresh()
+    selection = selection_of(console, visit.who, visit.month())
+    sums = console.follower.read(lambda x: reports.sums(x, selection, Dimension.END_USER))
+    return visit.render(
+        "keys",
+        keys=sorted(console.own_keys(visit.who).items(), key=lambda each: each[1].revoked_at > 0),
+        spent=summarize(console, sums).by(lambda group: group.end_user),
+        secret=secret,
+        max_label=limits.MAX_LABEL_CHARACTERS,
+        agreement=console.follower.agreement(selection.accounts),
+    )
+
+
+@PAGES.post("/keys", Role.CUSTOMER, form_page=keys)
+def create(console: Console, visit: Visit) -> Response:
+    parent, _ = visit.who.key, visit.gettext
+    if parent is None or parent.parent:
+        raise PageError(_("Only the key that you got from the seller can create keys."), 403)
+    try:
+        secret = console.keys.make_child(parent, visit.field("label"))
+    except NameTaken:
+        raise PageError(_("You already have a key with this name."), 409) from None
+    except NotFound:
+        raise visit.not_found() from None
+    except InvalidArgument:
+        message = _(
+            "A name has 1 to %(length)s printable characters, and you can have %(count)s keys.",
+            length=limits.MAX_LABEL_CHARACTERS,
+            count=limits.MAX_CHILD_KEYS,
+        )
+        raise PageError(message) from None
+    return keys(console, visit, secret)
+
+
+@PAGES.post("/keys/revoke", Role.CUSTOMER, form_page=keys)
+def revoke(console: Console, visit: Visit) -> Response:
+    own = console.own_keys(visit.who).values()
+    key = next((each for each in own if each.tag == visit.field("key")), None)
+    if key is None:
+        raise visit.not_found()
+    administration = Administration(console.async_ledger, console.keys, console.settings)
+    console.run(administration.revoke(key.name))
+    return visit.redirect("/keys", done="revoked")

@@ -1,0 +1,154 @@
+"""Turns the projection's sums into the rows and the chart of a page."""
+
+from collections import Counter, defaultdict
+from collections.abc import Callable, Hashable, Mapping
+from dataclasses import dataclass, field, replace
+from datetime import date
+from typing import Final, TypeVar
+
+from tallystick.prices.meters import BY_LABEL
+from tallystick.prices.meters import Group as MeterGroup
+from tallystick.statements.commission import MILLION
+from tallystick.statements.invoice import Sum
+from tallystick.statements.reports import Group, Selection
+from tallystick_console import limits
+from tallystick_console.console import Console
+from tallystick_console.web.site import Period, Viewer
+
+_K = TypeVar("_K", bound=Hashable)
+_CHART_TOP, _CHART_HEIGHT = 8, 82  # in percent; the labels of the days are below
+_MONTH_DAYS_PER_LABEL: Final = 5
+
+
+@dataclass(slots=True)
+class Row:
+    """Totals in minor units. `net` is what was charged, less `refunds`."""
+
+    calls: int = 0
+    input: int = 0
+    output: int = 0
+    refunds: int = 0
+    net: int = 0
+    commission_millionths: int = 0  # so that it is rounded once
+
+    @property
+    def commission(self) -> int:
+        return (self.commission_millionths + MILLION // 2) // MILLION
+
+    def add(self, total: Sum, name: Callable[[bytes], str], rate: int = 0) -> "Row":
+        net = total.charged - total.given_back
+        self.calls += total.charges
+        self.refunds += total.given_back
+        self.net += net
+        self.commission_millionths += net * rate
+        for meter, count in total.used.items():
+            known = BY_LABEL.get(name(meter))
+            self.input += count if known and known.group is MeterGroup.INPUT_TOKENS else 0
+            self.output += count if known and known.group is MeterGroup.OUTPUT_TOKENS else 0
+        return self
+
+
+@dataclass(frozen=True, slots=True)
+class Summary:
+    """Sums, with the names of their models and meters, and each provider's commission rate."""
+
+    sums: Mapping[Group, Sum]
+    name: Callable[[bytes | None], str]
+    rates: Mapping[bytes | None, int] = field(default_factory=dict)
+
+    def by(self, key: Callable[[Group], _K]) -> dict[_K, Row]:
+        """Returns a row for each value of `key`, the largest first."""
+        rows: defaultdict[_K, Row] = defaultdict(Row)
+        for group, total in self.sums.items():
+            rows[key(group)].add(total, self.name, self.rates.get(group.provider, 0))
+        return dict(sorted(rows.items(), key=lambda each: -each[1].net))
+
+    def by_model(self) -> dict[str, Row]:
+        """Each provider registers its own id for a model, so they are joined by name."""
+        return self.by(lambda group: self.name(group.model))
+
+    def by_day(self) -> dict[date, Row]:
+        return dict(sorted(self.by(lambda group: group.day or date.min).items(), reverse=True))
+
+    def total(self) -> Row:
+        return self.by(lambda _: None).get(None, Row())
+
+    def where(self, wanted: Callable[[Group], bool]) -> "Summary":
+        return Summary({x: y for x, y in self.sums.items() if wanted(x)}, self.name, self.rates)
+
+
+def summarize(
+    console: Console, sums: Mapping[Group, Sum], rates: Mapping[bytes | None, int] | None = None
+) -> Summary:
+    ids = {each for group, total in sums.items() for each in (group.model, *total.used)}
+    return Summary(sums, console.names(ids), rates or {})
+
+
+def selection_of(console: Console, viewer: Viewer, period: Period | None = None) -> Selection:
+    """Returns all the charges that a viewer may see. Every query for charges starts from this."""
+    selection = Selection([*console.visible_providers(viewer)])
+    if period is not None:
+        selection = Selection(selection.accounts, *period.span_ns)
+    if viewer.payer is None:
+        return selection
+    tags = [*console.own_keys(viewer)]
+    return replace(selection, customers=[viewer.payer.account], end_users=tags)
+
+
+@dataclass(frozen=True, slots=True)
+class Bar:
+    """A part of a day's column. Positions are in percent, so that the chart has any width."""
+
+    day: date
+    series: int
+    amount: int
+    x: float
+    y: float
+    height: float
+
+
+@dataclass(frozen=True, slots=True)
+class Chart:
+    """Stacked columns by day. `series` has the models' names; None stands for all others."""
+
+    series: list[str | None]
+    bars: list[Bar]
+    width: float
+    levels: list[tuple[float, int]]
+    labels: list[tuple[float, date]]
+
+
+def chart_of(summary: Summary, period: Period) -> Chart | None:
+    """Returns the net amounts by day and model. A model's day with more refunds than charges is
+    left out.
+    """
+    models, days = [*summary.by_model()], period.days
+    series: list[str | None] = [*models[: limits.CHART_SERIES]]
+    series += [None] * (len(models) > len(series))
+    index = {name: at for at, name in enumerate(series)}
+    parts = summary.by(lambda x: (x.day, index.get(summary.name(x.model), limits.CHART_SERIES)))
+    amounts = {key: row.net for key, row in parts.items() if row.net > 0}
+    if not amounts:
+        return None
+    heights: Counter[date | None] = Counter()
+    for (day, _), amount in amounts.items():
+        heights[day] += amount
+    step = _round_up(-(-max(heights.values()) // 4))
+    scale, slot, bottom = _CHART_HEIGHT / (4 * step), 100 / len(days), _CHART_TOP + _CHART_HEIGHT
+    bars = []
+    for column, each in enumerate(days):
+        y = float(bottom)
+        for at in (x for x in range(len(series)) if (each, x) in amounts):
+            height = amounts[each, at] * scale
+            y -= height
+            bars.append(Bar(each, at, amounts[each, at], (column + 0.15) * slot, y, height))
+    levels = [(bottom - level * step * scale, level * step) for level in range(5)]
+    labels = [
+        ((at + 0.5) * slot, x) for at, x in enumerate(days) if at % _MONTH_DAYS_PER_LABEL == 0
+    ]
+    return Chart(series, bars, 0.7 * slot, levels, labels)
+
+
+def _round_up(number: int) -> int:
+    power: int = 10 ** (len(str(number)) - 1)
+    return next(x for x in (power, 2 * power, 3 * power, 5 * power, 10 * power) if x >= number)
