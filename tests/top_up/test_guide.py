@@ -50,6 +50,9 @@ def test_the_commands_on_the_page_work(run: Run, page: str):
     assert "2026-1042" in run("top-up", "list").out
     for option in (("--source", "stripe"), ("--to", "2020-01-01"), ("--from", "2200-01-01")):
         assert json.loads(run("top-up", "list", *option, "--json").out)["credits"] == []
+    for amount in ("50", "12.00", "3 EUR"):
+        assert run("top-up", "credit", "acme", amount, "--id", "3").exit_code == 2
+        assert run("top-up", "codes", amount).exit_code == 2
     assert "already has a float" in run("top-up", "init", "--daily", "1", "-k", "float").err
     with Path("gateway/gateway.toml").open("a") as file:
         file.write("[console]\n" + re.findall(r"(?s)```toml\n(.*?)```", page)[0])

@@ -1,6 +1,7 @@
 """`tallystick top-up`: sets up the float, and credits customers for outside payments."""
 
 import asyncio
+import re
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Annotated, Final, TypeVar
@@ -15,7 +16,6 @@ from tallystick.cli.support.report_period import FromOption, ToOption, ZoneOptio
 from tallystick.profile import find_profile, load_signer
 from tallystick.statements.csv_files import write_rows
 from tallystick.texts.address_book import AccountEntry, load_book
-from tallystick.texts.amounts import parse_amount
 from tallystick.texts.text_files import read_text, write_text
 from tallystick.texts.timestamps import format_instant, parse_instant
 from tallystick_gateway.cli.shared import DIRECTORY, NS_PER_S, Directory, keys_in
@@ -27,7 +27,7 @@ from tallystick_gateway.top_up.service import account_of, require_outside_source
 _T = TypeVar("_T")
 _PAGE: Final = 5_000
 _COLUMNS: Final = "time source payment_id account amount unit status sequence note failure"
-_Amount = Annotated[str, typer.Argument(help="In the gateway's unit, such as 20 or '12.50 USD'.")]
+_Amount = Annotated[list[str], typer.Argument(help="Amount with its unit, such as 12.50 USD.")]
 _Note = Annotated[str, typer.Option(help="A note for your own records.")]
 
 app = typer.Typer(no_args_is_help=True)
@@ -44,10 +44,17 @@ def _run(directory: Path, work: Callable[[TopUps], Awaitable[_T]]) -> _T:
     return asyncio.run(run())
 
 
+def _with_unit(*words: str) -> str:
+    """Refuses a bare number, which other commands read as minor units."""
+    if re.fullmatch(r"[\d\s.,]*", text := " ".join(words)):
+        raise InvalidArgument(f"Invalid amount: {text!r}. Add its unit, as in 12.50 USD.")
+    return text
+
+
 @app.command()
 def init(
     options: Options,
-    daily: Annotated[str, typer.Option(help="The most that the float pays in a day (UTC).")],
+    daily: Annotated[str, typer.Option(help="Its limit per UTC day, such as '500 USD'.")],
     directory: Directory = DIRECTORY,
 ) -> None:
     """Open the float. Requires the OWNER key (-k) of a principal that owns nothing else."""
@@ -57,8 +64,7 @@ def init(
         raise ConfigurationError(f"{directory} already has a float, or is a replica.")
     with options.session(sends=True) as opened:
         client, book, unit = opened.client, opened.book, settings.unit
-        measure = opened.registered(book.unit(unit))
-        limit = parse_amount(daily, {unit: measure.exponent if measure else 0}, unit=unit).steps
+        limit = opened.amount_in([_with_unit(daily)], book.unit(unit), "the gateway").steps
         seller = load_signer(settings.file(settings.key), client.genesis).principal
         issues = client.accounts.get(book.unit(unit).hex()) is not None  # its issuance account
         if issues or client.principal == seller:
@@ -97,7 +103,8 @@ def credit(
     account = account_of(database, customer) or book.account(customer)
 
     async def work(top_ups: TopUps) -> Report:
-        made = await top_ups.credit(source, payment_id, account, top_ups.read_amount(amount), note)
+        paid = top_ups.read_amount(_with_unit(*amount))
+        made = await top_ups.credit(source, payment_id, account, paid, note)
         data = top_ups.describe(made)
         return Report(
             data | {"is_new": made.is_new},
@@ -121,10 +128,11 @@ def codes(
     """Print new redemption codes, one per line. They cannot be shown again."""
     expires_at = 0 if expires == "never" else max(1, parse_instant(expires) // NS_PER_S)
     batch = batch or new_batch_id()
+    text = _with_unit(*amount)
     made = _run(
         directory,
         lambda x: x.create_codes(
-            x.read_amount(amount), count, expires_at=expires_at, note=note, batch_id=batch
+            x.read_amount(text), count, expires_at=expires_at, note=note, batch_id=batch
         ),
     )
     if as_json:
