@@ -3,23 +3,26 @@
 import json
 import subprocess
 import sys
+import time
 import urllib.error
 import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from pathlib import Path
 
+import httpx
 import pytest
 from anyio.from_thread import start_blocking_portal
 from tests.client.test_cli import Run, run
 
+from tallystick import HistoryFilter, Kind
 from tallystick.errors import ConfigurationError
 from tallystick.texts.amounts import format_amount
 from tallystick_cluster import testing
 from tallystick_cluster.dev.directory import running
 from tallystick_cluster.layout import ClusterLayout, free_addresses
 from tallystick_cluster.manage import process_of
-from tallystick_gateway import demo_model
+from tallystick_gateway import ApiKeys, Settings, demo_model
 
 __all__ = ["run"]  # a fixture
 pytestmark = pytest.mark.cluster
@@ -65,6 +68,14 @@ def tallystick(directory: Path, *arguments: str) -> subprocess.CompletedProcess[
     return subprocess.run(command, cwd=directory, capture_output=True, text=True, check=False)
 
 
+def first_page(ledger: testing.DevLedger, role: str) -> httpx.Response:
+    """Logs in with a role's link."""
+    headers = {"Origin": ledger.base_url.removesuffix("/v1")}
+    with httpx.Client(headers=headers, follow_redirects=True, trust_env=False, timeout=60) as http:
+        form = {"secret": ledger.login_links[role]}
+        return http.post(f"{ledger.console_url}login", data=form).raise_for_status()
+
+
 @pytest.fixture(scope="module")
 def place(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A directory in which one test leaves a ledger for the next."""
@@ -84,6 +95,8 @@ def test_an_answer_is_paid_and_proved_after_the_end(place: Path) -> None:
             assert client.accounts.balance("acme.USD") == 100 * 10**9 - charged
         number = str(paid["receipt"])
         assert tallystick(place, "receipt", "acme.USD", number).returncode == 0
+        pages = {first_page(ledger, role).url for role in ledger.login_links}
+        assert len(pages) == 4
         second = tallystick(place, "dev", "--dir", str(place))
         assert "is already running in" in second.stderr
         assert process_of(ClusterLayout.open(place), 1) is not None
@@ -104,7 +117,14 @@ def test_a_ledger_is_kept_and_grows_and_sells_by_a_price_list(place: Path, tmp_p
         layout = ClusterLayout.open(place)
         assert process_of(layout, 2) is not None
     assert [process_of(layout, node) for node in (1, 2)] == [None, None]
+    settings = place / "gateway/gateway.toml"  # as earlier releases wrote it
+    settings.write_text(settings.read_text().partition("[console]")[0])
+    for name in ("gateway/float.key", "keys/shop.float.key", "keys/operator.audit.key"):
+        (place / name).unlink()
     with testing.running(place, "--prices", str(tmp_path / "prices.csv")) as ledger:
+        assert ledger.console_url == f"http://{Settings.load(settings.parent).listen}/console/"
+        with ledger.client("operator.audit") as auditor:
+            assert auditor.accounts.balance("shop.float.USD") == 10_000 * 10**9
         assert (ledger.api_key, ledger.model) == (key, "free")
         assert ask(ledger)[1]["cost"] == "0.00 USD"
         text, paid = ask(ledger, "ours")
@@ -158,6 +178,23 @@ def test_providers_are_paid_directly_and_follow_the_options_of_each_start(
     assert "reader.key already exists" in taken.stderr.replace("\n", "")
 
 
+@pytest.mark.thorough
+def test_sample_traffic_covers_a_month_and_the_real_clock_returns(tmp_path: Path) -> None:
+    day_ns = 86_400 * 10**9
+    with testing.running(tmp_path, "--sample-traffic", "--time-zone=Asia/Shanghai") as ledger:
+        assert len(providers(ledger)) == 3
+        paid = ask(ledger)[1]
+        with ledger.client() as client:
+            records = [*client.history("acme.USD", wanted=HistoryFilter((Kind.CAPTURE,)))]
+        assert records[0].sequence == paid["receipt"]
+        assert {(time.time_ns() - x.timestamp_ns) // day_ns for x in records} == {*range(30)}
+        page = first_page(ledger, "seller").text
+        assert "Sample traffic from" in page
+        assert "Asia/Shanghai" in page
+    keys = ApiKeys(tmp_path / "gateway")
+    assert (len(keys.all()), len(keys.children(keys.get("acme")))) == (14, 2)
+
+
 @pytest.mark.parametrize(
     ("options", "message"),
     [
@@ -166,6 +203,7 @@ def test_providers_are_paid_directly_and_follow_the_options_of_each_start(
         ("--model m --provider ../a=http://127.0.0.1:1/v1", "Invalid --provider: '../a'"),
         ("--model m --provider a=127.0.0.1:1", "Invalid URL for --provider a"),
         ("--model m --upstream 127.0.0.1:1", "Invalid URL for --upstream"),
+        ("--time-zone Mars/Olympus", "must be a time zone"),
         ("--model m --provider acme=http://127.0.0.1:1", "acme is reserved"),
         ("--model m --provider a=http://127.0.0.1:1 --provider a=x", "a is given twice"),
         ("--model m --provider a=x --upstream y", "cannot be combined with --upstream"),

@@ -54,8 +54,10 @@ def run(
 
 def test_a_gateway_is_made_with_an_account_and_keys_of_its_own(run: Run, tmp_path: Path) -> None:
     where = "--model m --upstream http://127.0.0.1:1/v1"
-    run(f"gateway init {where} --price input=0.15,output=0.60 -k shop")
+    console = "--console --time-zone Asia/Kathmandu"
+    run(f"gateway init {where} --price input=0.15,output=0.60 {console} -k shop")
     settings = Settings.load(tmp_path / "gateway")
+    assert (settings.console.url, settings.console.time_zone) == (None, "Asia/Kathmandu")
     route = settings.routes["m"]
     assert (route.max_output, route.prices) == (4096, {"input": "0.15", "output": "0.60"})
     assert "owner" not in {path.stem for path in (tmp_path / "gateway").iterdir()}

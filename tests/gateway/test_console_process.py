@@ -15,14 +15,17 @@ from tests.gateway.conftest import INPUT, OUTPUT, Reply
 from tests.gateway.fake_model import PROMPT_TOKENS
 from tests.gateway.test_hub import eventually
 from tests.gateway.test_leaving import until
+from tests.gateway.test_routing import hub
 from yarl import URL
 
 from tallystick import ConfigurationError
 from tallystick_gateway import ApiKeys, Gateway, console_process, limits, live_status
 from tallystick_gateway.http.console_proxy import client_address
 from tallystick_gateway.http.exchange import Exchange
+from tallystick_gateway.providers import Members
 from tallystick_gateway.workers import Supervisor
 
+__all__ = ["hub"]  # a fixture
 thorough = pytest.mark.thorough
 
 
@@ -127,7 +130,12 @@ async def test_workers_share_one_console_which_is_restarted(place, monkeypatch):
 
 
 @thorough
-async def test_a_missing_package_prevents_the_start(place, monkeypatch):
+async def test_a_missing_package_or_secret_prevents_the_start(place, monkeypatch):
+    link = {"id": "plink_1", "url": "https://pay.example/1", "label": "1"}
+    stripe = {"currency": "usd", "links": [link], "secret_variable": "ABSENT_SECRET"}
+    settings = place.settings(console={}, top_up={"account": "0" * 32, "stripe": stripe})
+    with pytest.raises(ConfigurationError, match="ABSENT_SECRET is empty"):
+        await Gateway(settings).__aenter__()
     monkeypatch.setattr(console_process, "_PACKAGES", ("json", "absent_package"))
     with pytest.raises(ConfigurationError, match=r"needs absent_package.*tallystick\[console\]"):
         await Gateway(place.settings(console={})).__aenter__()
@@ -167,6 +175,30 @@ async def test_offers_health_and_attempts_are_published(place):
     prices = {"input": INPUT * 10**6, "output": OUTPUT * 10**6}
     offer = live_status.Offer("m-small", "shop", account, "eu", 900, 100, prices)
     assert live_status.read_offers(database) == [offer]
+
+
+@thorough
+async def test_offers_follow_the_providers(place, hub):
+    database = ApiKeys(place.directory).database
+
+    def sellers():
+        return [each.provider for each in live_status.read_offers(database)]
+
+    async with Gateway(place.settings(console={})):
+        await until(lambda: sellers() == ["lab-a", "lab-b", "default"])
+        Members(database).remove("lab-a")
+        await hub.join("lab-c", (9, 9))
+        await until(lambda: sellers() == ["lab-b", "default", "lab-c"])
+
+
+def test_only_the_latest_uncharged_calls_are_kept(tmp_path, monkeypatch):
+    monkeypatch.setattr(limits, "MAX_UNCHARGED", 2)
+    database = ApiKeys(tmp_path).database
+    for index in range(3):
+        monkeypatch.setattr(limits, "UNCHARGED_LIFE_S", 100 * (index + 1))
+        call = index, "hold", "account", None, None, "reason"
+        live_status._write_uncharged(database, {f"{live_status._UNCHARGED}{index}": call})
+    assert [each.time for each in live_status.read_uncharged(database)] == [2, 1]
 
 
 @thorough

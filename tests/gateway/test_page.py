@@ -13,6 +13,7 @@ from tests.gateway.fake_model import PROMPT_TOKENS
 from tests.gateway.test_calls import HELLO
 
 from tallystick_gateway import Gateway, Route, Settings, metrics
+from tallystick_gateway.settings import Console
 
 
 @pytest.fixture
@@ -22,7 +23,10 @@ def quoted(repository_root: Path) -> set[str]:
 
 
 def test_each_setting_is_on_the_page(quoted: set[str]) -> None:
-    names = {*Settings.model_fields, *Route.model_fields} - {"directory", "routes"}
+    names = {*Settings.model_fields, *Route.model_fields, *Console.model_fields} - {
+        "directory",
+        "routes",
+    }
     assert names <= quoted
 
 

@@ -75,7 +75,7 @@ def _open_float(place: DevMarket, client: Client) -> TopUp:
     account, book = AccountId(bytes.fromhex(top_up.account)), load_book(place.directory)
     client.units.issue(UNIT, account, _FLOAT_FUNDS, signer=place.owner(TREASURY))
     book.accounts[f"{_FLOAT}.{UNIT}"] = AccountEntry(account, UNIT)
-    book.save()
+    book.save(replace=True)  # an interrupted start may have left the name
     return top_up
 
 

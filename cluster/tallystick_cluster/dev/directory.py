@@ -62,7 +62,7 @@ class DevMarket:
         if not self.key_file(name).exists():
             key, book = SigningKey(MACHINE.random_bytes(32)), load_book(self.directory)
             book.principals[name] = client.principals.register(key).id
-            book.save()
+            book.save(replace=True)  # an interrupted start may have left the name
             write_key_file(self.key_file(name), KeyFile(key, book.principals[name], name))
         return self.owner(name)
 

@@ -40,9 +40,11 @@ def write_sample_traffic(directory: Path) -> None:
         clock = Path(folder, _CLOCK_FILE)
         clock.write_bytes(bytes(8))
         path = os.pathsep.join(filter(None, (folder, os.environ.get("PYTHONPATH"))))
-        command = [sys.executable, "-P", "-m", "tallystick_demo.sample_traffic", directory, clock]
+        command = [sys.executable, "-P", "-m", "tallystick_demo.sample_traffic"]
         environment = os.environ | {"PYTHONPATH": path}
-        with subprocess.Popen(command, env=environment, start_new_session=True) as process:
+        with subprocess.Popen(
+            [*command, directory, clock], env=environment, start_new_session=True
+        ) as process:
             try:
                 process.wait()
             finally:
