@@ -9,7 +9,7 @@ ENV RUSTUP_HOME=/usr/local/rustup CARGO_HOME=/usr/local/cargo PATH=/usr/local/ca
 COPY . /source
 RUN python -m venv /venv \
     && TALLYSTICK_CORE=yes /venv/bin/pip install --no-cache-dir \
-        --constraint /source/constraints.txt '/source[cluster,postgresql,s3]'
+        --constraint /source/constraints.txt '/source[cluster,console,postgresql,s3]'
 
 FROM python:3.11-slim-bookworm
 COPY --from=build /venv /venv

@@ -1,4 +1,4 @@
-# Three nodes, the gateway behind a TLS proxy, and Prometheus, on one machine.
+# Three nodes, the gateway and its console behind a TLS proxy, and Prometheus, on one machine.
 # docs/operations/containers.md has the commands that set it up.
 name: tallystick
 
@@ -70,6 +70,7 @@ services:
     environment:
       <<: *database
       TALLYSTICK_GATEWAY_ADMIN_TOKEN: ${TALLYSTICK_GATEWAY_ADMIN_TOKEN:-}
+      TALLYSTICK_STRIPE_WEBHOOK_SECRET: ${TALLYSTICK_STRIPE_WEBHOOK_SECRET:-}
     extra_hosts: ["host.docker.internal:host-gateway"]
     healthcheck:
       test:
@@ -81,6 +82,18 @@ services:
     restart: unless-stopped
     stop_grace_period: 60s
     volumes: [{<<: *data, source: ./data/gateway}]
+
+  # The auditor's console. It has an AUDIT key, so it is apart from the gateway and never public.
+  audit-console:
+    <<: *tallystick
+    profiles: [audit]
+    command:
+      [tallystick, console, audit, --key, auditor.key, --dir, /data/console,
+       --listen, "0.0.0.0:8090", --url, "http://127.0.0.1:8090"]
+    environment: {TALLYSTICK_ENDPOINTS: "node-1:7401,node-2:7401,node-3:7401"}
+    ports: ["127.0.0.1:8090:8090"]
+    restart: unless-stopped
+    volumes: [{<<: *data, source: ./data/audit}]
 
   proxy:
     image: caddy:2

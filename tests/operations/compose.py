@@ -30,7 +30,7 @@ class Compose:
         (directory / ".env").write_text("".join(f"{x}={y}\n" for x, y in variables.items()))
         (directory / "data").mkdir(mode=0o700)
         os.chown(directory / "data", USER, USER)
-        options = ("--profile", "admin", "config", "--format", "json")
+        options = ("--profile", "*", "config", "--format", "json")
         config = run(program("docker-compose"), *options, cwd=directory, env=network.environment)
         self.services = json.loads(config)["services"]
         self.running = {}

@@ -36,6 +36,8 @@ def follow_manual(compose: Compose, page: str) -> str:
                 output += compose.run("admin", *arguments)
             case ["docker", "compose", "up", *rest]:
                 compose.up(*(word for word in rest if not word.startswith("--")))
+            case ["cp", *_] as command:
+                run(*command, cwd=compose.directory)
             case _:
                 pytest.fail(f"unknown command: {line}")
     return output
@@ -74,6 +76,20 @@ async def streamed_call(model: FakeModel, api_key: str, authority: Path) -> list
     return events
 
 
+async def log_in(link: str, trust: ssl.SSLContext | bool = True) -> str:
+    """Opens a console's login link as a browser does, and returns the path of the first page."""
+    url, _, secret = link.partition("#")
+    headers = {"Origin": url.partition("/console")[0]}
+    options = {"trust_env": False, "timeout": 60, "follow_redirects": True}
+    async with httpx.AsyncClient(verify=trust, headers=headers, **options) as http:
+        (await http.get(url)).raise_for_status()
+        page = (
+            await http.post(url.replace("/link", "/login"), data={"secret": secret})
+        ).raise_for_status()
+        assert http.cookies
+    return page.url.path
+
+
 def scraped(network: Network) -> list[str]:
     text = network.get("http://127.0.0.1:9090/api/v1/targets")
     targets = json.loads(text)["data"]["activeTargets"] if text else []
@@ -93,8 +109,17 @@ async def test_a_paid_streamed_call_through_the_proxy(
         (api_key,) = re.findall(r"sk-tally-\S+", output)
         (in_volume,) = re.findall(r"proxy:/data/(\S+)", page)
         await until_async(lambda: network.get("https://localhost/health"), "the proxy")
-        events = await streamed_call(model, api_key, compose.directory / "certificates" / in_volume)
+        authority = compose.directory / "certificates" / in_volume
+        events = await streamed_call(model, api_key, authority)
         assert events[-1]["tallystick"]["cost"] == "0.00000405 USD"  # 7 input, 5 output tokens
+
+        (link,) = re.findall(r"https://localhost/console/link#\w+", output)
+        assert (
+            await log_in(link, ssl.create_default_context(cafile=authority)) == "/console/revenue"
+        )
+        log, pattern = tmp_path / "audit-console.log", r"http://127.0.0.1:8090/console/link#\w+"
+        await until_async(lambda: re.search(pattern, log.read_text()), "the auditor's link")
+        assert await log_in(re.findall(pattern, log.read_text())[0]) == "/console/money"
 
         assert not (compose.directory / "data/gateway/secret").exists()
         url = f"http://{network.addresses['gateway']}:8080/admin/v1/keys/acme"
