@@ -19,7 +19,7 @@ in order of first use. They continue in rows with a larger `first_value` if they
 """
 
 import sqlite3
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from datetime import UTC
 from enum import IntEnum
 from typing import Final
@@ -43,13 +43,13 @@ SUMS: Final = ", ".join(f"sum({each})" for each in _VALUES)
 _KEYS: Final = {
     "quarter": "account, start_ns, side, kind, model",
     "customer_quarter": "account, customer, start_ns, side, kind, counterparty, model, end_user",
-    "month": "account, start_ns, side, kind, counterparty, model, customer, end_user",
+    "month": "account, start_ns, side, kind, customer, counterparty, model, end_user",
     "customer_month": "account, start_ns, side, kind, customer, counterparty",
     "total": "account, start_ns, side, kind",
 }
 MONTHLY: Final = ("month", "customer_month")
 PRIMARY_KEY: Final = "sqlite_autoindex_charge_1"  # SQLite's name for that of `charge`
-TABLES: Final = ("charge", "sponsored", *_KEYS)
+TABLES: Final = ("charge", "tagged", "sponsored", *_KEYS)
 SCHEMA: Final = f"""
 CREATE TABLE charge (
     account, sequence, line, start_ns, side, kind, counterparty, customer, model, end_user, cited,
@@ -58,10 +58,12 @@ CREATE TABLE charge (
 CREATE INDEX charge_by_time ON charge (account, start_ns);
 CREATE INDEX charge_by_customer
     ON charge (account, customer, sequence, side, kind, model, end_user);
-CREATE INDEX charge_by_end_user ON charge (account, end_user, sequence, side, kind, model);
 CREATE INDEX charge_by_model ON charge (account, model, sequence, side, kind);
 CREATE INDEX charge_by_kind ON charge (account, side, kind);
 CREATE INDEX charge_by_cited ON charge (account, cited) WHERE cited != 0;
+CREATE TABLE tagged (
+    account, end_user, customer, PRIMARY KEY (account, end_user, customer)
+) WITHOUT ROWID;
 CREATE TABLE sponsored (
     account, grant_account, payer, sequence, PRIMARY KEY (account, grant_account, payer)
 ) WITHOUT ROWID;
@@ -133,6 +135,16 @@ def roll_up(db: sqlite3.Connection, account: bytes, from_ns: int) -> None:
             f"ON CONFLICT ({key}) DO UPDATE SET {_ADD}",
             (account, next_sequence(db, account, since), next_sequence(db, account, until)),
         )
+    db.execute(  # an index of `charge` would instead change a page for each charge
+        "INSERT OR IGNORE INTO tagged SELECT account, end_user, customer FROM charge "
+        "WHERE account = ? AND sequence >= ?",
+        (account, next_sequence(db, account, from_ns)),
+    )
+
+
+def customers_of(db: sqlite3.Connection, account: bytes, end_users: Iterable[bytes]) -> set[bytes]:
+    query = "SELECT customer FROM tagged WHERE account = ? AND end_user = ?"
+    return {found for each in end_users for (found,) in db.execute(query, (account, each))}
 
 
 def next_charge_ns(db: sqlite3.Connection, account: bytes, from_ns: int) -> int:

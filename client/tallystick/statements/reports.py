@@ -71,7 +71,7 @@ _FILTERS: Final = {
     Dimension.COUNTERPARTY: "counterparties",
     Dimension.PROVIDER: "providers",
 }
-_INDEXED: Final = (Dimension.CUSTOMER, Dimension.END_USER, Dimension.MODEL, Dimension.KIND)
+_INDEXED: Final = (Dimension.CUSTOMER, Dimension.MODEL, Dimension.KIND)
 
 
 @dataclass(frozen=True, slots=True)
@@ -363,8 +363,8 @@ def _tables(selection: Selection, by: Collection[Dimension]) -> list[str]:
     needed -= {"account", "day", "kind"}
     if needed <= {"model"}:
         return ["quarter"] if needed else ["total", "quarter"]
-    tables = ["customer_month"] if needed <= {"customer", "counterparty"} else []
-    return tables or ["month"] if selection.customers is None else [*tables, "customer_quarter"]
+    monthly = "customer_month" if needed <= {"customer", "counterparty"} else "month"
+    return [monthly] if selection.customers is None else [monthly, "customer_quarter"]
 
 
 def _sources(
@@ -441,6 +441,8 @@ def _matches(
     Each value of the most selective filter is one range of an index, in order of sequence.
     """
     filters = _filters(selection)
+    if selection.customers is None and selection.end_users is not None:
+        filters[Dimension.CUSTOMER] = _sums.customers_of(db, state.account, selection.end_users)
     dimension = next(each for each in _INDEXED if each in filters)
     column, wanted = dimension.value, filters[dimension]
     where, values = _conditions(selection, but=None if cited else dimension)

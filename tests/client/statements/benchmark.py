@@ -1,9 +1,9 @@
 """Measures the processor time of booking and of reports, on a month of synthetic charges.
 
-python -m tests.client.statements.benchmark FILE CHARGES [ACCOUNT LEDGER]
+python -m tests.client.statements.benchmark FILE CHARGES
 
-There are 10,000 customers with one API key each, and 8 models, all in random order. A file that
-exists is only queried. With the hex IDs of a real account and ledger, `bill` can read the file.
+There are 10,000 customers with one API key each, and 8 models, all in random order. The first
+customer makes 30 % of the calls. A file that exists is only queried.
 """
 
 import resource
@@ -23,17 +23,20 @@ from tallystick.texts.timestamps import month_of, parse_zone
 CUSTOMERS = [an_id(number) for number in range(10_000)]
 MODELS = [an_id(20_000 + number) for number in range(8)]
 TAG = an_id(30_000)
+TAGS = {each: each[::-1] for each in CUSTOMERS}
+AMOUNT = 300_000
 PAGE_CHARGES = 500
 LARGE_SHARE = 0.3
 
 
-def pages(account, count, customers=CUSTOMERS, models=MODELS, *, turn=0, turns=1):
-    """Yields pages of calls. It patches one encoded call, which is faster than encoding each.
+def pages(account, count, tags=TAGS, models=MODELS, used=None, *, turn=0, turns=1):
+    """Yields pages of calls, from the start of the month until now. `tags` has the tag of each
+    customer's API key. Accounts take `turns`, so that no two records have one sequence number.
 
-    Several accounts take `turns`, so that no two records have the same sequence number.
+    It patches one encoded call, which is faster than encoding each.
     """
-    rng, template = Random(turn), Calls(account)
-    template.charge(1, CUSTOMERS[0], 300_000, MODELS[0], TAG)
+    rng, template, customers = Random(turn), Calls(account), [*tags]
+    template.charge(1, CUSTOMERS[0], AMOUNT, MODELS[0], TAG, used)
     reserve, capture = template.entries
     end = time.time_ns()
     start = month_of(end)[0]
@@ -42,9 +45,9 @@ def pages(account, count, customers=CUSTOMERS, models=MODELS, *, turn=0, turns=1
         for number in range(first, min(first + PAGE_CHARGES, count)):
             payer = customers[0] if rng.random() < LARGE_SHARE else rng.choice(customers)
             model, hold, place = rng.choice(models), rng.randbytes(16), number * turns + turn
-            at_ns = start + (end - start) // count * number
+            at_ns = start + (end - start) // count * (number + 1)
             data = reserve.data.replace(CUSTOMERS[0], payer)
-            conts = reserve.conts.replace(MODELS[0], model).replace(TAG, payer[::-1])
+            conts = reserve.conts.replace(MODELS[0], model).replace(TAG, tags[payer])
             own = {"sequence": 2 * place + 1, "timestamp_ns": at_ns}
             page.append(replace(reserve, data=data, conts=conts, made=hold, **own))
             effects = tuple(replace(e, debit_account=payer, origin=hold) for e in capture.effects)
@@ -86,13 +89,12 @@ def query(projection, account):
         print(f"{name}: {time.process_time() - began:.3f} s")
 
 
-def main(path, count, account=None, ledger=None):
-    account = bytes.fromhex(account) if account else SHOP
+def main(path, count):
     is_new = not Path(path).exists()
-    with Projection(path, bytes.fromhex(ledger) if ledger else LEDGER) as projection:
+    with Projection(path, LEDGER) as projection:
         if is_new:
-            book(projection, account, int(count))
-        query(projection, account)
+            book(projection, SHOP, int(count))
+        query(projection, SHOP)
     peak_mb = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss >> 10
     print(f"{peak_mb} MB of memory, {Path(path).stat().st_size >> 20} MB on disk")
 
