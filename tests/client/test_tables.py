@@ -52,3 +52,16 @@ def test_numbers_stay_whole(
 def test_names_are_no_markup(capsys: pytest.CaptureFixture[str]) -> None:
     print_table(("name", "n>"), [("[red]shop[/red] :smile:", "1")])
     assert "[red]shop[/red] :smile:" in capsys.readouterr().out
+
+
+def test_the_fast_path_for_many_rows_prints_the_same(
+    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("COLUMNS", "200")
+    rng = random.Random(1)
+    rows = [random_row(rng) for _ in range(10)]
+    print_table(HEADINGS, rows)
+    general = capsys.readouterr().out
+    monkeypatch.setattr("tallystick.cli.support.tables._MANY_ROWS", 0)
+    print_table(HEADINGS, rows)
+    assert capsys.readouterr().out == general

@@ -90,8 +90,8 @@ class Table:
             for row in self.rows:
                 typer.echo("  ".join(for_terminal(cell) for cell in row if cell))
             return
-        for row in self.rows if self.piped is None else self.piped:
-            typer.echo("\t".join(map(for_terminal, row)))
+        if rows := self.rows if self.piped is None else self.piped:
+            typer.echo("\n".join("\t".join(map(for_terminal, row)) for row in rows))
 
 
 @dataclass(frozen=True, slots=True)

@@ -22,6 +22,7 @@ _WHOLE_WORDS: Final[Any] = {
     "break_long_words": False,
     "break_on_hyphens": False,
 }
+_MANY_ROWS: Final = 100
 _TEXT_WIDTH: Final = 12  # minimum width to which a text column is shrunk
 _INSTANT: Final = re.compile(r"\d{4}-\d\d-\d\d[ T]\d\d:\d\d(:\d\d)?Z?")
 _NUMBER_OR_ID: Final = re.compile(r"[+-]?\d[\d.,:-]*|[0-9a-f]{8,}")
@@ -40,8 +41,10 @@ def print_table(
     console = Console(highlight=False, markup=False, emoji=False)
     widths = column_widths(headings, rows, console.width)
     if widths is None:
+        width = console.width
         for line in _sentences(rows) if explains_itself else _blocks(headings, rows):
-            console.print(Text(textwrap.fill(line, console.width, **_WHOLE_WORDS)), soft_wrap=True)
+            text = line if len(line) <= width else textwrap.fill(line, width, **_WHOLE_WORDS)
+            print(text.rstrip(), file=console.file)
         return
     drawn = Drawn(box=None, padding=(0, _GAP, 0, 0), pad_edge=False)
     for heading, width in zip(headings, widths, strict=True):
@@ -52,9 +55,28 @@ def print_table(
             width=width,
             overflow="fold",
         )
+    lines = (
+        [_line_fast_path(row, headings, widths) for row in rows] if len(rows) > _MANY_ROWS else []
+    )
+    if lines and None not in lines:  # `rich` takes a millisecond for each row
+        console.print(drawn)
+        print(*lines, sep="\n", file=console.file)
+        return
     for row in rows:
         drawn.add_row(*map(Text, row))
     console.print(drawn)
+
+
+def _line_fast_path(
+    row: Sequence[str], headings: Sequence[str], widths: Sequence[int]
+) -> str | None:
+    """Returns a row with aligned cells, or None if a cell must wrap."""
+    cells = []
+    for cell, heading, width in zip(row, headings, widths, strict=True):
+        if (room := width - cell_len(cell)) < 0:
+            return None
+        cells.append(" " * room + cell if heading.endswith(">") else cell + " " * room)
+    return _GAPS.join(cells)
 
 
 def column_widths(
