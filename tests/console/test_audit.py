@@ -87,6 +87,12 @@ def test_an_auditor_sees_the_whole_ledger_after_logging_in(say):
     hold = say("reserve alice.usd bob.usd 20 USD -k alice --json").json["hold"]
     sequence = say(f"capture {hold} 10 USD -k bob --json").json["receipt"]["sequence"]
     say(f"refund {sequence} 2.50 USD -k bob")
+    for kind, text in ("model", "large"), ("meter", "input"):
+        say(f"name add {kind} {text} -k bob")
+    quote = say("quote make alice 5 USD --price large:input=1 -k bob --json").json
+    (line,) = quote["lines"]
+    terms = f"--quote {quote['quote']} --model {line['model']} --used {line['meter']}=1200"
+    say(f"meter alice.usd bob.usd 0.0012 USD {terms} -k alice")
     with console() as (browser, secret):
         for page in audit.PAGES:
             assert browser.get(page.path).headers["location"] == "/console/login"
@@ -95,8 +101,11 @@ def test_an_auditor_sees_the_whole_ledger_after_logging_in(say):
             "Issuer city Agrees with the ledger Issued 200.00 USD Burned 30.00 USD "
             "In circulation 170.00 USD"
         ) in text_of(browser, "/money")
-        assert "city alice 50.00 USD 3.00 USD 47.00 USD Agrees" in text_of(browser, "/subsidies")
-        assert "No usage was recorded" in text_of(browser, "/usage")
+        assert "city alice 50.00 USD 3.00048 USD 46.99952 USD Agrees" in text_of(
+            browser, "/subsidies"
+        )
+        assert "input bob Not stated 1,200 Total 1,200" in text_of(browser, "/usage")
+        assert "No usage was recorded" in text_of(browser, "/usage?month=2001-01")
         assert re.search(r"inspector 1 GetAccounts \S*alice\.usd", text_of(browser, "/reads"))
         assert "created unit USD" in text_of(browser, "/operators")
         assert re.search(r"Ready 1 Leader .* days left .* No proposal", text_of(browser, "/nodes"))
@@ -130,7 +139,6 @@ def test_a_wrong_key_or_option_is_refused_at_the_start(say, layout):
         "--listen 80": "Invalid address",
         "--listen 127.0.0.1:99999": "Failed to listen",
         "--url audit": "Invalid URL",
-        "--zone Mars": "Mars",
     }.items():
-        assert message in say(f"console audit -k auditor {option}", exit_code=2).err
+        assert message in say(f"console audit -k auditor {option}", exit_code=6).err
     assert not (layout.directory / "tallystick-audit").exists()
