@@ -16,7 +16,7 @@ STEPS = {
     "signed": (AsyncClient, "submit"),
     "transferred": (Payments, "complete"),
 }
-LIFETIME_S = 3
+LIFETIME_S = 5
 
 
 async def main(directory: str, step: str, account: str) -> None:

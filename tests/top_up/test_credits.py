@@ -9,10 +9,11 @@ from contextlib import closing
 
 import pytest
 from sqlalchemy import select
+from tests.gateway.replica_processes import until
 from tests.top_up.conftest import DAILY, FLOAT, USD, Shop, on_both
 from tests.top_up.killed import STEPS
 
-from tallystick import AsyncClient, InvalidArgument, LimitOf, Presence, Stored
+from tallystick import AsyncClient, InvalidArgument, LimitOf, Stored
 from tallystick.profile import load_signer
 from tallystick_gateway.errors import (
     CodeExpired,
@@ -63,12 +64,12 @@ async def test_a_kill_at_any_step_credits_once_after_the_window(shop: Shop, repo
     assert {await each.wait() for each in started} == {-signal.SIGKILL}
     assert [await shop.balance(x) for x in accounts.values()] == [0, 0, 7]
     _, envelope = Payments(shop.database).get("bank", "signed")
-    stored, owner = Stored.from_bytes(envelope, shop.float_owner.principal), shop.float_owner
-    while (await shop.client.resolve(stored, signer=owner)).presence is Presence.NOT_YET:
-        await shop.forget_keys()
     await shop.forget_keys()
+    # The envelope expires while the ledger is idle, so that its time stands still.
+    await until(lambda: time.time_ns() > Stored.from_bytes(envelope).valid_until_ns)
     assert (await shop.top_ups.float_status()).pending_count == 3
-    assert [await shop.top_ups.retry_pending() for _ in range(2)] == [3, 0]
+    await shop.top_ups.credit("bank", "signed", accounts["signed"], 7)
+    assert [await shop.top_ups.retry_pending() for _ in range(2)] == [2, 0]
     assert [await shop.balance(x) for x in accounts.values()] == [7, 7, 7]
 
 

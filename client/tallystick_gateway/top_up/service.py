@@ -13,6 +13,7 @@ The ledger forgets idempotency keys, so they are only a second line of defense. 
 import asyncio
 import logging
 import re
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import Final
 from urllib.parse import parse_qsl, urlencode, urlsplit
@@ -56,6 +57,7 @@ from tallystick_gateway.top_up.payments import NO_ACCOUNT, Credit, Payments, req
 
 CREDIT_TIMEOUT_S: Final = 15  # a browser or Stripe is waiting; the payment then stays pending
 MAX_ATTEMPTS: Final = 8  # one is repeated only if another process has changed the row
+_NOBODYS: Final = AccountId(b"\xff" * 16)
 _BAD_ACCOUNT: Final = {
     Code.CREDIT_NOT_FOUND: "the account does not exist",
     Code.ACCOUNT_CLOSED: "the account is closed",
@@ -303,6 +305,11 @@ class TopUps:
         """Returns the receipt of a stored envelope, or None if it can never be executed."""
         stored = Stored.from_bytes(envelope, self._signer.principal)
         info = await self._client.resolve(stored, signer=self._signer)
+        if info.presence is Presence.NOT_YET and stored.valid_until_ns < self._client.now_ns():
+            # An idle ledger's time stands still. This refused transfer advances it.
+            with suppress(RecordRefused):
+                await self._client.payments.transfer(_NOBODYS, self._float, 1, signer=self._signer)
+            info = await self._client.resolve(stored, signer=self._signer)
         if info.presence is Presence.NOT_YET:
             return await self._client.submit(stored, signer=self._signer)
         return info.receipt
