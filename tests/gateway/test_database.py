@@ -111,7 +111,7 @@ def test_a_database_is_migrated_once_and_a_newer_one_is_refused(tmp_path, monkey
         patched.setattr(schema, "MIGRATIONS", [*schema.MIGRATIONS, steps.append])
         assert seed_of(tmp_path, secret) == seed_of(tmp_path, secret)
     assert len(steps) == 1
-    with pytest.raises(ConfigurationError, match="schema version 2"):
+    with pytest.raises(ConfigurationError, match=f"schema version {len(schema.MIGRATIONS) + 1}"):
         ApiKeys(tmp_path)
 
 
