@@ -67,6 +67,7 @@ help:
 	@echo "make test    the tests to run while working: minutes"
 	@echo "make test-all   all tests, Python and Rust, and the fuzzers; needs PostgreSQL"
 	@echo "make test-real  the gateway with a real model server and real clients"
+	@echo "make test-browser  the web console in Chromium"
 	@echo "make check   format, lint, types, then all tests"
 	@echo "make lint    the first three of these"
 	@echo "make bench   the benchmark; BENCH='--nodes 3 --profile packed --seconds 20'"
@@ -138,7 +139,7 @@ test: build
 
 .PHONY: test-all
 test-all: test
-	@$(MAKE) test-install test-rest test-faults test-operations test-real fuzz-again
+	@$(MAKE) test-install test-rest test-faults test-operations test-real test-browser fuzz-again
 
 # The tests that `make test` skips.
 .PHONY: test-rest
@@ -179,6 +180,23 @@ $(OPERATIONS)/bin/weed:
 	@echo "==> SeaweedFS, Docker Compose and actionlint from conda-forge"
 	@micromamba create --quiet --yes --prefix "$(CURDIR)/$(OPERATIONS)" --override-channels \
 		--channel conda-forge seaweedfs=4.18 docker-compose=5.5.1 actionlint=1.7.12
+
+# The console in a real browser. Playwright drives the system's Chromium, and downloads none.
+.PHONY: test-browser
+test-browser: $(VENV)/.stamp-browser
+	@$(BIN)/pytest -m browser tests/browser \
+		$(if $(REPORTS),--junitxml=$(REPORTS)/browser.xml) $(PYTEST_FLAGS)
+
+# Every page in .build/screenshots, and the README's picture.
+.PHONY: screenshots
+screenshots: $(VENV)/.stamp-browser
+	@$(BIN)/python -m tests.browser.screenshots .build/screenshots docs/console.png
+
+$(VENV)/.stamp-browser: tests/browser/requirements.txt | build
+	@command -v chromium >/dev/null || { \
+		echo "This needs Chromium: apt-get install chromium fonts-noto-cjk" >&2; exit 1; }
+	@$(BIN)/pip install --quiet -c constraints.txt -r $<
+	@touch $@
 
 # Tests against other projects' data, which is not in the repository: tests/external/README.md.
 .PHONY: test-external

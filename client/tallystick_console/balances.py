@@ -5,6 +5,7 @@ therefore reads again only the balances that are low, are falling fast, or were 
 """
 
 import asyncio
+import threading
 import time
 from collections.abc import Collection
 from contextlib import suppress
@@ -42,11 +43,14 @@ class Reading:
 
 
 class Balances:
-    """`has_swept` is whether all of the week's customers have been checked once."""
+    """`has_swept` is whether all of the week's customers have been checked once. Set
+    `is_wanted` to start the next sweep early.
+    """
 
     def __init__(self, keys: ApiKeys, client: AsyncClient, follower: Follower) -> None:
         """Call it on the event loop of `client`, and the other methods from threads."""
         self.has_swept = False
+        self.is_wanted = threading.Event()
         self._keys = keys
         self._client = client
         self._follower = follower
@@ -92,7 +96,9 @@ class Balances:
                 pass  # the follower logs an unreachable ledger
             except Exception as error:  # noqa: BLE001 - the next sweep must still come
                 log_bug(error)
-            time.sleep(limits.LOW_CHECK_EVERY_S)
+            time.sleep(limits.LOW_CHECK_PAUSE_S)
+            self.is_wanted.wait(limits.LOW_CHECK_EVERY_S)
+            self.is_wanted.clear()
 
     def _sweep(self) -> None:
         follower = self._follower

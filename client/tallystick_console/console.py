@@ -96,6 +96,8 @@ class Console:
             provider = self.providers().get(account)
             if provider is None or (provider.member and provider.member.is_removed):
                 return None
+            if provider.member is None and self.settings.commission is not None:
+                return None  # see `staff_login`
             return Viewer(login, provider.name, account=account)
         return Viewer(login) if login.role in {Role.SELLER, Role.OPERATOR} else None
 

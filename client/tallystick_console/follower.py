@@ -27,6 +27,7 @@ class Agreement(StrEnum):
     """Whether sums agree with the ledger's balances. Listed from the best to the worst."""
 
     AGREES = "agrees"
+    PARTIAL = "partial"  # a provider has revoked its key, so its account cannot be compared
     BEHIND = "behind"
     DIFFERS = "differs"
 
@@ -42,7 +43,7 @@ class Follower:
         self._local = threading.local()
         self._readers = ThreadPoolExecutor(limits.REPORT_THREADS, "report")
         self._exporter = ThreadPoolExecutor(1, "export")  # so that no page waits for an export
-        self._checks: dict[AccountId, tuple[bool, float]] = {}
+        self._checks: dict[AccountId, tuple[Agreement, float]] = {}
         self._problems: dict[AccountId | None, str] = {}
         self._wake = threading.Event()
         self._round = threading.Condition()
@@ -74,9 +75,8 @@ class Follower:
     def agreement(self, accounts: Iterable[AccountId]) -> Agreement:
         found, oldest = {Agreement.AGREES}, time.monotonic() - limits.STALE_AFTER_S
         for account in accounts:
-            agrees, checked_at = self._checks.get(account, (True, oldest))
-            found |= {Agreement.BEHIND} if checked_at <= oldest else set()
-            found |= set() if agrees else {Agreement.DIFFERS}
+            state, checked_at = self._checks.get(account, (Agreement.BEHIND, oldest))
+            found |= {state, Agreement.BEHIND} if checked_at <= oldest else {state}
         return max(found, key=[*Agreement].index)
 
     def _projection(self) -> Projection:
@@ -96,11 +96,11 @@ class Follower:
         except AccessDenied:
             if signer is self._client.signer:
                 raise
-            if projection.followed(account) is None:
-                self._checks[account] = False, time.monotonic()  # its calls are missing
-                raise
-            # The provider has left. Its sums stay as they were when they were last compared.
-        self._checks[account] = reports.check(projection, account).agrees, time.monotonic()
+            state = Agreement.PARTIAL
+        else:
+            agrees = reports.check(projection, account).agrees
+            state = Agreement.AGREES if agrees else Agreement.DIFFERS
+        self._checks[account] = state, time.monotonic()
 
     def _try(self, account: AccountId | None, work: Callable[..., None], *values: object) -> None:
         problem = ""

@@ -7,13 +7,14 @@ MAX_FORM_BYTES: Final = 8 << 10
 MAX_FAILED_LOGINS_PER_MINUTE: Final = 10  # from one address
 MAX_REQUESTS_PER_MINUTE: Final = 600  # of one login, or of one address without a login
 MAX_RUNNING_EACH: Final = 4  # so that one login cannot occupy all threads
+MAX_EXPORTS_EACH: Final = 2  # CSV files that one login is downloading
 PAGE_THREADS: Final = 16
 REPORT_THREADS: Final = 2  # each has an SQLite cache of up to 32 MB
 LEDGER_DEADLINE_S: Final = 3.0
 WRITE_DEADLINE_S: Final = 10.0
 # A repeated form gets the first response, which can contain a secret that is shown only once.
 REPLAY_S: Final = 30
-MAX_REPLAYS: Final = 200
+MAX_REPLAYS_EACH: Final = 10
 
 # Following the ledger.
 FOLLOW_EVERY_S: Final = 5.0  # a page also starts a round
@@ -43,5 +44,6 @@ MAX_CODES_PER_BATCH: Final = 500
 # A customer is running low if its balance lasts fewer days than this, at last week's rate.
 LOW_DAYS: Final = 3
 LOW_CHECK_EVERY_S: Final = 60.0
+LOW_CHECK_PAUSE_S: Final = 5.0  # the least time between two sweeps
 LOW_RECHECK_S: Final = 3_600.0  # for a balance that is neither low nor falling fast
 LOW_READ_PAUSE_S: Final = 0.01

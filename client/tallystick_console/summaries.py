@@ -8,7 +8,7 @@ from typing import Final, TypeVar
 
 from tallystick.prices.meters import BY_LABEL
 from tallystick.prices.meters import Group as MeterGroup
-from tallystick.statements.commission import MILLION
+from tallystick.statements.commission import FEE_MODEL, MILLION
 from tallystick.statements.invoice import Sum
 from tallystick.statements.reports import Group, Selection
 from tallystick_console import limits
@@ -75,6 +75,10 @@ class Summary:
 
     def where(self, wanted: Callable[[Group], bool]) -> "Summary":
         return Summary({x: y for x, y in self.sums.items() if wanted(x)}, self.name, self.rates)
+
+    def without_commission(self, hub: bytes) -> "Summary":
+        """The commission that a hub collects is part of its providers' sales, and not a call."""
+        return self.where(lambda x: x.provider != hub or self.name(x.model) != FEE_MODEL)
 
 
 def summarize(

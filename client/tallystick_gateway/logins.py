@@ -135,6 +135,11 @@ def staff_login(database: Database, settings: Settings, role: Role, provider: st
     if not provider:
         return Login(role)
     joined = {x.file.name: x.file.account for x in Members(database).all() if not x.is_removed}
+    if provider == settings.name and settings.commission is not None:
+        raise ConfigurationError(
+            f"{provider} is the hub itself, whose account shows all providers' commission.",
+            advice="Use the role seller.",
+        )
     if provider == settings.name:
         return Login(role)  # the gateway's own account
     if provider not in joined:

@@ -20,7 +20,7 @@ from tallystick_gateway import limits
 from tallystick_gateway.errors import ConfigurationError, NameTaken, NotFound
 from tallystick_gateway.settings import Name, Route
 from tallystick_gateway.store.database import Database, select_sealed
-from tallystick_gateway.store.schema import PROVIDERS
+from tallystick_gateway.store.schema import LOGINS, PROVIDERS
 
 Id = Annotated[str, Field(pattern="^[0-9a-f]{32}$")]
 _Seed = Annotated[str, Field(pattern="^[0-9a-f]{64}$")]
@@ -181,6 +181,8 @@ class Members:
             update = update.values(is_removed=True, revision=change.revision)
             if not (name.isprintable() and change.connection.execute(update).rowcount):
                 raise NotFound(f"Provider {name} not found.")
+            removed = select(PROVIDERS.c.account).where(PROVIDERS.c.is_removed)
+            change.connection.execute(LOGINS.delete().where(LOGINS.c.subject.in_(removed)))
 
     def record(self, account: str, totals: Totals, arrears: int, *, is_suspended: bool) -> None:
         """Stores the result of a collection of the commission."""

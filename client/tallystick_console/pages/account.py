@@ -15,7 +15,7 @@ from tallystick_console.console import Console
 from tallystick_console.summaries import chart_of, selection_of, summarize
 from tallystick_console.web.site import Pages, Viewer, Visit
 from tallystick_console.web.text import translatable
-from tallystick_gateway.billing.payer import Payer, read_limits, read_mandate
+from tallystick_gateway.billing.payer import Payer, read_limits
 from tallystick_gateway.logins import Role
 
 PAGES: Final = Pages[Console]()
@@ -58,7 +58,8 @@ def _funds(console: Console, viewer: Viewer, payer: Payer) -> Funds:
     funds, providers, signer = Funds(), console.providers().values(), payer.signer
     for provider in (each for each in providers if payer.mandate_to(each.payee)):
         with suppress(AccessDenied):  # the provider has left
-            if row := console.run(read_mandate(console.async_ledger, payer, provider.payee)):
+            mandate, payee = payer.mandate_to(provider.payee) or b"", provider.payee
+            if row := console.ledger.rows.get(MandateRow, [mandate], signer=payee.signer)[0]:
                 funds.mandates.append((provider.name, row))
     if signer and (account := console.ledger.accounts.get(payer.account, signer=signer)):
         payees = [each.payee for each in providers]

@@ -116,12 +116,15 @@ def dispute(console: Console, visit: Visit) -> Response:
 
 @PAGES.post("/calls/{sequence}/refund", *_PAYEES, form_page=call)
 def refund(console: Console, visit: Visit) -> Response:
-    """The idempotency key has the remainder that the form showed. So two forms that showed the same
-    refund once, even in different browsers or at different replicas.
+    """Refunds only if nothing was refunded since the form was shown. The idempotency key has the
+    form's remainder, so of simultaneous forms only one refunds, even at different replicas.
     """
+    console.follower.refresh(limits.LEDGER_DEADLINE_S)
     charge = _charge(console, visit)
     shown = visit.number(visit.field("rest"), most=charge.total.charged)
     amount, reason, done = amount_field(console, visit, shown), _reason(visit), "refunded"
+    if shown != _rest(charge):
+        return visit.redirect(f"/calls/{charge.sequence}", done="repeated")
     with _refusals(visit):
         try:
             console.ledger.payments.refund(

@@ -1,10 +1,13 @@
 """The list of calls and corrections, with filters, and the same as CSV."""
 
 import csv
+import inspect
 import io
-from collections.abc import Iterator
+import threading
+from collections.abc import Generator, Hashable
 from dataclasses import dataclass, replace
 from typing import Final
+from weakref import WeakKeyDictionary
 
 from starlette.responses import Response, StreamingResponse
 
@@ -23,6 +26,9 @@ from tallystick_gateway.logins import Role
 
 PAGES: Final = Pages[Console]()
 ROLES: Final = (Role.CUSTOMER, Role.SELLER, Role.PROVIDER)
+# An export outlives its request's turn. It leaves this table when its client disconnects.
+_EXPORTS: Final = WeakKeyDictionary[Generator[str, None, None], Hashable]()
+_EXPORTS_LOCK: Final = threading.Lock()
 _FILTERS: Final = ("from", "to", "model", "provider", "key", "customer")
 _COLUMNS: Final = (
     *("time", "receipt", "kind", "corrects", "key", "customer", "customer_account", "provider"),
@@ -72,11 +78,17 @@ def calls(console: Console, visit: Visit) -> Response:
 @PAGES.get("/calls.csv", *ROLES)
 def calls_csv(console: Console, visit: Visit) -> Response:
     period, selection, _ = _filtered(console, visit)
-    name = f"calls-{period.first}-{period.last}.csv"
+    name, rows = f"calls-{period.first}-{period.last}.csv", _csv(console, visit, selection)
+    with _EXPORTS_LOCK:
+        running = [x for x, whose in _EXPORTS.items() if whose == visit.who.budget]
+        if (
+            sum(inspect.getgeneratorstate(x) != inspect.GEN_CLOSED for x in running)
+            >= limits.MAX_EXPORTS_EACH
+        ):
+            raise PageError(visit.gettext("Wait until your other downloads have finished."), 429)
+        _EXPORTS[rows] = visit.who.budget
     headers = {"content-disposition": f'attachment; filename="{name}"'}
-    return StreamingResponse(
-        _csv(console, visit, selection), headers=headers, media_type="text/csv"
-    )
+    return StreamingResponse(rows, headers=headers, media_type="text/csv")
 
 
 def lines_of(console: Console, viewer: Viewer, charges: list[Charge]) -> list[Line]:
@@ -112,15 +124,16 @@ def _filtered(console: Console, visit: Visit) -> tuple[Period, Selection, Summar
         selection = replace(selection, end_users=[x for x in selection.end_users if x.hex() == key])
     if (customer := visit.query("customer")) and selection.customers is None:
         selection = replace(selection, customers=[*filter(None, [account_of(customer)])])
-    sums = console.follower.read(lambda x: reports.sums(x, selection, Dimension.MODEL))
-    summary = summarize(console, sums)
-    if model := visit.query("model"):
-        models = [x.model for x in sums if x.model and summary.name(x.model) == model]
-        return period, replace(selection, models=models), summary
-    return period, selection, summary
+    by, model = (Dimension.MODEL, Dimension.PROVIDER), visit.query("model")
+    sums = console.follower.read(lambda x: reports.sums(x, selection, *by))
+    sales = summarize(console, sums).without_commission(console.account)
+    if model or len(sales.sums) < len(sums):
+        models = {x.model or b"" for x in sales.sums if model in {"", sales.name(x.model)}}
+        return period, replace(selection, models=models), sales
+    return period, selection, sales
 
 
-def _csv(console: Console, visit: Visit, selection: Selection) -> Iterator[str]:
+def _csv(console: Console, visit: Visit, selection: Selection) -> Generator[str, None, None]:
     def read(before: int | None) -> list[Charge]:
         size = limits.EXPORT_PAGE_ROWS
         return console.follower.read(

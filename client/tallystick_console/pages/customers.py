@@ -32,6 +32,7 @@ def customers(console: Console, visit: Visit) -> Response:
     suspects = [*balances.low()][: limits.TOP_ROWS]
     rows = visit.attempt(lambda: balances.read({*page, *suspects}))
     low = balances.low()
+    balances.is_wanted.set()
     console.follower.refresh()
     selection = replace(selection_of(console, visit.who, period), customers=page)
     sums = console.follower.read(lambda x: reports.sums(x, selection, Dimension.CUSTOMER))

@@ -8,10 +8,9 @@ from starlette.background import BackgroundTask
 from starlette.responses import FileResponse, Response
 
 from tallystick.statements import reports
-from tallystick.statements.commission import FEE_MODEL
 from tallystick.statements.csv_files import Reader
 from tallystick.statements.export_rows import Exported, Names
-from tallystick.statements.reports import Dimension, Group
+from tallystick.statements.reports import Dimension
 from tallystick.statements.sqlite_projection import Projection
 from tallystick_console import limits
 from tallystick_console.console import Console
@@ -86,20 +85,14 @@ def _rates(console: Console, visit: Visit) -> dict[bytes | None, int]:
 
 
 def _sales(console: Console, visit: Visit) -> dict[str, object]:
-    """Returns the variables of `sales.html`. The commission that the hub has collected is part of
-    its providers' sales, so it is not counted again.
-    """
+    """Returns the template variables that the seller's and a provider's page share."""
     period, providers = visit.month(), console.visible_providers(visit.who)
     console.follower.refresh()
     selection = selection_of(console, visit.who, period)
     by = Dimension.DAY, Dimension.MODEL, Dimension.PROVIDER
     sums = console.follower.read(lambda x: reports.sums(x, selection, *by, zone=period.zone))
     everything = summarize(console, sums, _rates(console, visit))
-
-    def is_commission(group: Group) -> bool:
-        return group.provider == console.account and everything.name(group.model) == FEE_MODEL
-
-    summary = everything.where(lambda group: not is_commission(group))
+    summary = everything.without_commission(console.account)
     by_provider = summary.by(lambda group: group.provider)
     return {
         "period": period,
@@ -108,7 +101,7 @@ def _sales(console: Console, visit: Visit) -> dict[str, object]:
         "providers": providers,
         "by_provider": by_provider,
         "own_sales": summary.where(lambda group: group.provider == console.account).total().net,
-        "collected": everything.where(is_commission).total().net,
+        "collected": everything.total().net - summary.total().net,
         "has_commission": any(summary.rates.values()),
         "agreement": console.follower.agreement(selection.accounts),
     }

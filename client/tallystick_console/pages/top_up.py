@@ -5,7 +5,7 @@ from typing import Final
 
 from starlette.responses import Response
 
-from tallystick import InvalidArgument
+from tallystick import AccessDenied, ConfigurationError, InvalidArgument
 from tallystick.texts.timestamps import start_of
 from tallystick_console import limits
 from tallystick_console.console import Console
@@ -71,11 +71,16 @@ def codes(console: Console, visit: Visit, created: list[str] | None = None) -> R
     before, size = visit.number(visit.query("before")) or None, limits.TOP_ROWS
     recent = console.run(top_ups.credits(limit=size, before=before))
     unfinished = console.run(top_ups.credits(limit=limits.ROWS_PER_PAGE, only_open=True))
+    status = None
+    try:
+        status = visit.attempt(lambda: console.run(top_ups.float_status()))
+    except (AccessDenied, ConfigurationError):
+        visit.error = visit.gettext("The float's key does not work, so top-ups stay pending.")
     return visit.render(
         "codes",
         has_top_ups=True,
         created=created,
-        status=visit.attempt(lambda: console.run(top_ups.float_status())),
+        status=status,
         float_account=console.settings.top_up and console.settings.top_up.account,
         batches=console.run(top_ups.batches(limits.ROWS_PER_PAGE)),
         credits=recent,

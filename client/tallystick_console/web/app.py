@@ -30,6 +30,7 @@ from tallystick_console import limits
 from tallystick_console.errors import PageError
 from tallystick_console.web import login_pages, text
 from tallystick_console.web.site import LEDGER_UNREACHABLE, Page, Site, Visit
+from tallystick_gateway.api_keys import PREFIX
 from tallystick_gateway.errors import DatabaseUnavailable, log_bug
 from tallystick_gateway.fairness import RateLimit
 from tallystick_gateway.logins import CONSOLE_PATH
@@ -62,7 +63,7 @@ class Application:
         self._requests = RateLimit(limits.MAX_REQUESTS_PER_MINUTE)
         self._running: Counter[Hashable] = Counter()
         self._turn = asyncio.Condition()
-        self._replays: dict[Hashable, tuple[float, asyncio.Future[Response]]] = {}
+        self._replays: dict[tuple[Hashable, ...], tuple[float, asyncio.Future[Response]]] = {}
         missing = Page("GET", "/{path:path}", frozenset(), _missing)
         pages = [
             Route(CONSOLE_PATH + page.path, partial(self._serve, page), methods=[page.method])
@@ -128,29 +129,38 @@ class Application:
 
     async def _admit(self, page: Page[Any], visit: Visit) -> Response:
         viewer, is_login = visit.viewer, page.handler is login_pages.log_in
-        address = self._address(visit.request)
-        caller: Hashable = address
-        if viewer is not None and not is_login:  # all keys of a customer count together
-            caller = viewer.key.account if viewer.key else viewer.login
-        if self._requests.wait_s(caller) or (is_login and self._failed_logins.wait_s(address)):
-            raise PageError(visit.gettext("Too many attempts. Wait for a minute."), 429)
+        caller = self._address(visit.request)
+        if viewer is not None and not is_login:
+            caller = viewer.budget
+        if self._requests.wait_s(caller):
+            raise _too_many(visit)
         self._requests.add(caller)
         if page.roles and viewer is None:
             return visit.redirect("/login")
         if page.roles and visit.who.role not in page.roles:
             raise visit.not_found()
-        respond = partial(self._in_turn, caller, partial(self._respond, page, visit))
-        response = await (self._once(visit, respond) if visit.field("nonce") else respond())
-        if is_login and response.status_code == 401:
-            self._failed_logins.add(address)
-        return response
+        respond = partial(self._in_turn, caller, page, visit)
+        is_replayed = visit.field("nonce") and (page.roles or is_login)
+        return await (self._once(visit, respond) if is_replayed else respond())
 
-    async def _in_turn(self, caller: Hashable, work: Callable[[], Response]) -> Response:
+    async def _in_turn(self, caller: Hashable, page: Page[Any], visit: Visit) -> Response:
+        """An address's logins run one at a time, so that each sees the failures before it."""
+        is_login = page.handler is login_pages.log_in
+        most = 1 if is_login else limits.MAX_RUNNING_EACH
         async with self._turn:
-            await self._turn.wait_for(lambda: self._running[caller] < limits.MAX_RUNNING_EACH)
+            await self._turn.wait_for(lambda: self._running[caller] < most)
             self._running[caller] += 1
         try:
-            return await self._run(work)
+            is_blocked = is_login and self._failed_logins.wait_s(caller)
+            if is_blocked and PREFIX in visit.field("secret"):
+                raise _too_many(visit)
+            # A valid link still works, so that nobody behind the same address can lock staff out.
+            response = await self._run(self._respond, page, visit)
+            if is_login and response.status_code == 401:
+                if is_blocked:
+                    raise _too_many(visit)
+                self._failed_logins.add(caller)
+            return response
         finally:
             async with self._turn:
                 self._running -= Counter([caller])
@@ -160,16 +170,22 @@ class Application:
         """Answers a repeated form with the first response. The ledger's idempotency keys and the
         database's unique columns cover a repetition that reaches another replica.
         """
-        now = time.monotonic()
+        now, whose = time.monotonic(), visit.viewer.budget if visit.viewer else None
         recent = [each for each in self._replays.items() if each[1][0] > now]
-        self._replays = dict(recent[-limits.MAX_REPLAYS :])
-        key = visit.session, visit.viewer is None, visit.request.url.path, *visit.form.items()
+        self._replays = dict(recent)
+        for oldest in [key for key, _ in recent if key[0] == whose][: -limits.MAX_REPLAYS_EACH]:
+            del self._replays[oldest]
+        key = whose, visit.session, visit.request.url.path, *visit.form.items()
         if key not in self._replays:
             self._replays[key] = now + limits.REPLAY_S, asyncio.ensure_future(respond())
-        response = await asyncio.shield(self._replays[key][1])
-        if response.status_code >= 400:
-            self._replays.pop(key, None)
-        return response
+        is_kept = False
+        try:
+            response = await asyncio.shield(self._replays[key][1])
+            is_kept = response.status_code < 400
+            return response
+        finally:
+            if not is_kept:
+                self._replays.pop(key, None)
 
     def _respond(self, page: Page[Any], visit: Visit) -> Response:
         try:
@@ -222,6 +238,10 @@ def _require_same_origin(visit: Visit) -> None:
     source = headers.get("sec-fetch-site")
     if source != "same-origin" and (source or headers.get("origin") != visit.origin):
         raise PageError(visit.gettext("This form was sent from another site."), 403)
+
+
+def _too_many(visit: Visit) -> PageError:
+    return PageError(visit.gettext("Too many attempts. Wait for a minute."), 429)
 
 
 def _missing(_: object, visit: Visit) -> Response:

@@ -9,7 +9,7 @@ Pages block, and run in threads. A page without roles is public.
 """
 
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Hashable, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import date, timedelta, tzinfo
 from functools import cached_property
@@ -47,6 +47,13 @@ class Viewer:
     @property
     def role(self) -> Role:
         return self.login.role
+
+    @property
+    def budget(self) -> Hashable:
+        """What limits count by. A key's children share one, so that more keys do not get more
+        requests. It is not their parent's, which must always be able to revoke them.
+        """
+        return (self.key.family, bool(self.key.parent)) if self.key else self.login
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,0 +1,149 @@
+"""The console of `tallystick dev` in Chromium."""
+
+import re
+import subprocess
+
+import pytest
+from openai import OpenAI
+from tests.browser.tour import DESKTOP, chromium, every_page, log_in, variants
+from tests.console.browsing import steps
+from tests.gateway.processes import TALLYSTICK
+
+from tallystick_cluster.testing import running
+
+pytestmark = [pytest.mark.browser, pytest.mark.timeout(900)]
+
+
+@pytest.fixture(scope="module")
+def browser():
+    with chromium() as browser:
+        yield browser
+
+
+@pytest.fixture(scope="module")
+def dev(tmp_path_factory):
+    with running(tmp_path_factory.mktemp("dev") / "ledger") as dev:
+        yield dev
+
+
+def with_key(browser, dev, key):
+    page = browser.new_context(viewport=DESKTOP, locale="en-US").new_page()
+    page.set_default_timeout(120_000)
+    page.goto(dev.console_url)
+    page.get_by_role("link", name="Log in").click()
+    page.get_by_label("API key or login link").fill(key)
+    page.keyboard.press("Enter")
+    page.wait_for_url("**/account")
+    return page
+
+
+def click(page, role, name):
+    with page.expect_navigation():
+        page.get_by_role(role, name=name, exact=True).first.click()
+
+
+def available(page) -> int:
+    click(page, "link", "Overview")
+    return steps(page.locator("dt:text-is('Available') + dd").inner_text())
+
+
+def test_from_the_first_login_to_a_refund(browser, dev, tmp_path):
+    page, errors = with_key(browser, dev, dev.api_key), []
+    page.on("console", lambda message: errors.append(message.text))
+    page.on("pageerror", errors.append)
+    start = available(page)
+
+    click(page, "link", "Top up")
+    page.get_by_label("Redemption code").fill(f" {dev.redemption_code.lower()} ")
+    click(page, "button", "Redeem")
+    assert available(page) == start + 10 * 10**9
+
+    click(page, "link", "API keys")
+    page.get_by_label("Name").fill("测试 laptop")
+    page.get_by_role("button", name="Create key").dblclick()
+    key = page.locator("pre", has_text="sk-tally-").inner_text()
+    response = OpenAI(base_url=dev.base_url, api_key=key).chat.completions.create(
+        model=dev.model, messages=[{"role": "user", "content": "Hello!"}]
+    )
+    cost, number = steps(response.tallystick["cost"]), response.tallystick["receipt"]
+    assert available(page) == start + 10 * 10**9 - cost
+
+    while not page.locator(f"a[href$='/calls/{number}']").count():
+        click(page, "link", "Calls")
+    cells = page.locator("tbody tr").first.locator("td").all_inner_texts()
+    assert (cells[2], steps(cells[-1])) == ("测试 laptop", cost)
+    page.locator("tbody a").first.click()
+    for name in ("Download receipt", "genesis.bin"):
+        with page.expect_download() as download:
+            page.get_by_role("link", name=name).click()
+        download.value.save_as(tmp_path / download.value.suggested_filename)
+    # As the page shows it, in a directory without a profile, and so without any node's address.
+    verify = [TALLYSTICK, *page.locator("pre", has_text="verify").inner_text().split()[1:]]
+    subprocess.run(verify, cwd=tmp_path, check=True)
+    receipt = tmp_path / f"{number}.tlog-proof"
+    receipt.write_text(re.sub(r"index \d+", "index 1", receipt.read_text()))
+    assert subprocess.run(verify, cwd=tmp_path, check=False).returncode != 0
+
+    page.get_by_label("Reason").select_option(label="Wrong token count")
+    click(page, "button", "Open a dispute")
+    seller = log_in(browser, dev.login_links["seller"])
+    click(seller, "link", "Disputes")
+    assert "Wrong token count" in seller.locator("tbody").inner_text()
+    click(seller, "link", f"Call {number}")
+    seller.get_by_role("button", name="Accept and refund").dblclick()
+    seller.get_by_text("The refund is paid.").wait_for()
+
+    page.reload()
+    assert page.get_by_text("Accepted").is_visible()
+    assert available(page) == start + 10 * 10**9
+    assert errors == []  # such as a violation of the content security policy
+
+
+def test_one_code_redeemed_from_twenty_browsers_at_once_credits_once(browser, dev):
+    gateway = ["--dir", dev.directory / "gateway"]
+    link = subprocess.check_output([TALLYSTICK, "console", "link", "seller", *gateway], text=True)
+    seller = log_in(browser, link.strip())
+    click(seller, "link", "Top-ups and codes")
+    seller.get_by_label("Value of each").fill("7")
+    click(seller, "button", "Create codes")
+    code = seller.locator("pre").first.inner_text()
+    add = [TALLYSTICK, "gateway", "add-customer", "rival", "--daily", "1 USD", *gateway]
+    added = subprocess.check_output(
+        [*add, "-p", dev.directory], cwd=dev.directory.parent, text=True
+    )
+    keys = [dev.api_key, re.search("sk-tally-[0-9a-f]+", added)[0]] * 10
+    pages = [with_key(browser, dev, key) for key in keys]
+    before = available(pages[0]) + available(pages[1])
+    for page in pages:
+        click(page, "link", "Top up")
+        page.get_by_label("Redemption code").fill(code)
+    at_ms = pages[0].evaluate("Date.now()") + 5_000
+    submit = "() => document.querySelector('main form').submit()"
+    for page in pages:
+        page.evaluate(f"at => void setTimeout({submit}, at - Date.now())", at_ms)
+    outcomes = [page.locator(".alert").inner_text() for page in pages]
+    assert sum("the money is in your account" in each for each in outcomes) == 1
+    assert sum("You have already redeemed" in each for each in outcomes) == 9
+    assert sum("has already been redeemed" in each for each in outcomes) == 10
+    assert available(pages[0]) + available(pages[1]) == before + 7 * 10**9
+    for page in pages:
+        page.context.close()
+
+
+def test_no_page_has_a_serious_accessibility_finding_or_is_wider_than_a_phone(browser, tmp_path):
+    from axe_playwright_python.sync_playwright import Axe  # noqa: PLC0415 - `make test` lacks it
+
+    axe, findings, names = Axe(), [], set()
+    with running(tmp_path / "ledger", "--sample-traffic") as dev:
+        for name, page in every_page(browser, dev):
+            names.add(name)
+            for variant in variants(page):
+                if page.evaluate("document.documentElement.scrollWidth > innerWidth"):
+                    findings.append((name, variant, "overflow"))
+                if variant in {"zh-CN-phone", "zh-CN-desktop", "en-desktop"}:
+                    violations = axe.run(page).response["violations"]
+                    findings += [
+                        (name, variant, x["id"], x["nodes"][0]["html"]) for x in violations
+                    ]
+    assert findings == []
+    assert names >= {"customer-call", "seller-call", "operator-health", "auditor-subsidies"}
