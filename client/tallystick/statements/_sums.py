@@ -99,9 +99,15 @@ def split(values: Values) -> Iterator[tuple[int | None, ...]]:
             yield first, shift, *rest
 
 
-def add_row(total: Sum, row: Sequence[int], meters: Sequence[bytes]) -> None:
-    """Adds a row in the form of `split`, or a sum of such rows, to `total`."""
+def add_row(total: Sum | None, row: Sequence[int], meters: Sequence[bytes]) -> Sum:
+    """Adds a row in the form of `split`, or a sum of such rows, to `total` or to a new sum."""
     first, shift, *values = row
+    if total is None and not first and not shift:
+        pairs = zip(meters, values[FIELD_COUNT:], strict=False)
+        used = {meter: value for meter, value in pairs if value is not None}
+        charges, charged, given_back, estimates, estimated = values[:FIELD_COUNT]
+        return Sum(charges, charged, given_back, used, estimates, estimated)
+    total = total or Sum()
     if first == 0:
         total.charges += values[CHARGES] << shift
         total.charged += values[CHARGED] << shift
@@ -112,6 +118,7 @@ def add_row(total: Sum, row: Sequence[int], meters: Sequence[bytes]) -> None:
     for meter, value in zip(own, values if first else values[FIELD_COUNT:], strict=False):
         if value is not None:
             total.used[meter] = total.used.get(meter, 0) + (value << shift)
+    return total
 
 
 def meters_of(db: sqlite3.Connection, account: bytes) -> list[bytes]:

@@ -5,6 +5,7 @@ Payments from the seller's own grants count as a discount. Refunds, disputes and
 the period in which they were booked, not that of the original charge.
 """
 
+from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 from datetime import date, tzinfo
@@ -77,18 +78,19 @@ def bills_of(
 def bills_from(
     sums: _Sums, payers: Mapping[bytes, bytes], own_grants: Collection[bytes]
 ) -> dict[tuple[bytes, _Unit], Bill]:
-    """Returns the same as `bills_of`, from each account's sums."""
-    bills: dict[tuple[bytes, _Unit], Bill] = {}
+    """Returns the same as `bills_of`, from each account's sums, which it modifies."""
+    bills: defaultdict[tuple[bytes, _Unit], Bill] = defaultdict(Bill)
     for of, own in sums:
+        unit = of.unit, of.exponent
         for (_, side, counterparty, model), made in own.items():
             if side is not Side.CREDIT:
                 continue  # skip the seller's own purchases
-            customer = payers.get(counterparty, counterparty)
-            bill = bills.setdefault((customer, (of.unit, of.exponent)), Bill())
+            bill = bills[payers.get(counterparty, counterparty), unit]
             if counterparty in own_grants:
                 bill.discount += made.charged - made.given_back
-            bill.models.setdefault(model, Sum()).add(made)
-    return bills
+            if bill.models.setdefault(model, made) is not made:
+                bill.models[model].add(made)
+    return dict(bills)
 
 
 def purchases_of(exported: Iterable[Exported], zone: tzinfo) -> dict[tuple[bytes, _Unit], Bill]:

@@ -8,7 +8,7 @@ was used gets a column.
 """
 
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 from datetime import UTC, date, tzinfo
 from itertools import groupby
@@ -60,18 +60,22 @@ def write_invoice(
 ) -> int:
     """Writes an invoice CSV file, with days defined by `zone`, and returns the number of rows."""
     made = [(of, sums_of(of, zone)) for of in exported]
-    return write_sums(path, made, names, zone, reader)
+    used = {meter for _, sums in made for each in sums.values() for meter in each.used}
+    lines = ((of, key, sums[key]) for of, sums in made for key in sorted(sums))
+    return write_lines(path, lines, used, names, zone, reader)
 
 
-def write_sums(
+def write_lines(
     path: Path,
-    made: Sequence[tuple[Exported, Mapping[_Key, Sum]]],
+    lines: Iterable[tuple[Exported, _Key, Sum]],
+    used: Iterable[bytes],
     names: Names,
     zone: tzinfo,
     reader: Reader,
 ) -> int:
-    """Writes an invoice CSV file from each account's sums, and returns the number of rows."""
-    used = {meter for _, sums in made for each in sums.values() for meter in each.used}
+    """Writes an invoice CSV file with a column for each meter in `used`, and returns the number of
+    rows.
+    """
     texts = {meter: names.name(meter) for meter in sorted(used)}
     often = Counter([*texts.values(), *COLUMNS])
     meters = {
@@ -81,8 +85,7 @@ def write_sums(
     rows = (
         _row(of, key, each, names, zone)
         | {text: each.used.get(meter, 0) for meter, text in meters.items()}
-        for of, sums in made
-        for key, each in sorted(sums.items())
+        for of, key, each in lines
     )
     return write_rows(path, (*COLUMNS, *meters.values()), rows, reader)
 

@@ -14,7 +14,7 @@ from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, replace
 from datetime import UTC, date, timedelta, tzinfo
 from enum import StrEnum
-from itertools import groupby
+from itertools import groupby, islice
 from operator import itemgetter
 from pathlib import Path
 from typing import Any, Final, NamedTuple
@@ -25,7 +25,7 @@ from tallystick.statements import _sums
 from tallystick.statements._sums import EntryKind
 from tallystick.statements.csv_files import Reader
 from tallystick.statements.export_rows import Exported, Names
-from tallystick.statements.invoice import Sum, write_sums
+from tallystick.statements.invoice import Sum, write_lines
 from tallystick.statements.posting import Side
 from tallystick.statements.sqlite_projection import Followed, Projection
 from tallystick.texts.timestamps import LAST_NS, in_zone, start_of
@@ -48,7 +48,9 @@ __all__ = [
     "write_invoice_of",
 ]
 
+_SOURCES_PER_QUERY: Final = 8  # SQLite limits the terms and the parameters of a statement
 _BILLED: Final = (EntryKind.CHARGE, EntryKind.CORRECTION, EntryKind.USAGE)
+_Line = tuple[date, Side, bytes, bytes]
 
 
 class Dimension(StrEnum):
@@ -157,7 +159,8 @@ def sums(
     """
     keys = [_column(each, selection) if each in by else "NULL" for each in list(Dimension)[1:]]
     grouping = ", ".join([*(each for each in keys if each != "NULL"), "first_value", "shift"])
-    columns = f"min(sequence), {', '.join(keys)}, first_value, shift, {_sums.SUMS}"
+    stored = ", ".join(["sequence", *dict.fromkeys(keys), "first_value", "shift", _sums.VALUES])
+    columns = f"{', '.join(keys)}, first_value, shift, {_sums.SUMS}"
     found: dict[Group, Sum] = {}
     with projection.snapshot() as db:
         for state in _tracked(projection, selection):
@@ -165,14 +168,16 @@ def sums(
             for day, *period in _periods(
                 db, state, selection, zone if Dimension.DAY in by else None
             ):
-                rows: list[tuple[Any, ...]] = []
-                for source, values in _sources(db, state, selection, by, period):
-                    rows += db.execute(f"SELECT {columns} {source} GROUP BY {grouping}", values)
-                for row in sorted(rows, key=itemgetter(0)):
-                    group = Group(state.unit, day, *row[1:7])
-                    if (total := found.get(group)) is None:
-                        total = found[group] = Sum()
-                    _sums.add_row(total, row[7:], meters)
+                sources = _sources(db, state, selection, by, period)
+                while some := [*islice(sources, _SOURCES_PER_QUERY)]:
+                    union = " UNION ALL ".join(f"SELECT {stored} {each}" for each, _ in some)
+                    for row in db.execute(
+                        f"SELECT {columns} FROM ({union}) GROUP BY {grouping} "  # noqa: S608
+                        "ORDER BY min(sequence)",
+                        [value for _, values in some for value in values],
+                    ):
+                        group = Group._make((state.unit, day, *row[:6]))
+                        found[group] = _sums.add_row(found.get(group), row[6:], meters)
     return found
 
 
@@ -243,20 +248,28 @@ def write_invoice_of(
 
     The postings and usage of `accounts` are not read, and may be empty.
     """
-    made = []
-    with projection.snapshot():
-        for of in accounts:
-            bought, sold = (
-                invoice_sums(projection, Selection([of.account], from_ns, to_ns, side), zone)
-                for side in Side
-            )
-            made.append((of, sold | bought))
-    return write_sums(path, made, names, zone, reader)
+
+    def lines() -> Iterator[tuple[Exported, _Line, Sum]]:
+        for of in accounts:  # one day at a time, so that memory does not grow with the period
+            own = Selection([of.account], from_ns, to_ns)
+            for state in _tracked(projection, own):
+                for _, start, end in _periods(db, state, own, zone):
+                    day = replace(own, from_ns=start, to_ns=end)
+                    for side in sorted(Side):
+                        found = invoice_sums(projection, replace(day, side=side), zone)
+                        yield from ((of, key, found[key]) for key in sorted(found))
+
+    with projection.snapshot() as db:
+        both = [Selection([of.account for of in accounts], from_ns, to_ns, side) for side in Side]
+        meters = {
+            x for each in both for total in sums(projection, each).values() for x in total.used
+        }
+        return write_lines(path, lines(), meters, names, zone, reader)
 
 
 def invoice_sums(
     projection: Projection, selection: Selection, zone: tzinfo | None, *, by_model: bool = True
-) -> dict[tuple[date, Side, bytes, bytes], Sum]:
+) -> dict[_Line, Sum]:
     """Returns sums in the form of `invoice.sums_of`, which lists corrections without a model.
 
     Without a `zone`, all days are added up under `date.min`.
@@ -264,7 +277,7 @@ def invoice_sums(
     by = [Dimension.COUNTERPARTY, Dimension.KIND]
     by += [Dimension.MODEL] * by_model + [Dimension.DAY] * (zone is not None)
     groups = sums(projection, selection, *by, zone=zone or UTC).items()
-    found: dict[tuple[date, Side, bytes, bytes], Sum] = {}
+    found: dict[_Line, Sum] = {}
     for group, total in sorted(groups, key=lambda item: item[0].kind == EntryKind.USAGE):
         model = None if group.kind == EntryKind.CORRECTION else group.model
         key = group.day or date.min, selection.side, group.counterparty or b"", model or b""

@@ -49,9 +49,10 @@ _BUSY_S: Final = 120  # long enough for another process to migrate a large file
 _BUSY_RETRY: Final = timedelta(milliseconds=10)
 # In WAL mode, NORMAL can lose the last pages in a power failure, and they are then read again.
 _PRAGMAS: Final = """
-PRAGMA synchronous = NORMAL; PRAGMA cache_size = -32768; PRAGMA temp_store = MEMORY;
+PRAGMA synchronous = NORMAL; PRAGMA temp_store = MEMORY;
 PRAGMA wal_autocheckpoint = 16384; PRAGMA journal_size_limit = 67108864;
 """
+_BOOKING_CACHE: Final = "PRAGMA cache_size = -16384"  # in KiB; readers keep the default of 2 MB
 _AMOUNT_BYTES: Final = 16
 
 _SCHEMA: Final = """
@@ -301,6 +302,7 @@ class Projection:
             UnknownMovement: An entry is not supported.
             ProjectionDamaged: A balance would be out of range.
         """
+        self._db.execute(_BOOKING_CACHE)
         with self._transaction():
             state = self._require(account)
             resume_ns, batch = state.resume_ns, Batch(self._db, account)
