@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any, Final
 import typer
 from typer.core import TyperCommand, TyperGroup
 
+from tallystick.cli.support.collector import without_gc
 from tallystick.cli.support.command_registration import TITLES, Entry, Panels
 from tallystick.cli.support.help_types import use_plain_types
 
@@ -163,7 +164,8 @@ def load(name: str) -> "Command":
     entry = entries()[name]
     module, _, attribute = entry.place.partition(":")
     try:
-        app: typer.Typer = getattr(import_module(module), attribute)
+        with without_gc():  # saves a quarter of a command's start
+            app: typer.Typer = getattr(import_module(module), attribute)
     except ModuleNotFoundError as error:
         if not entry.extra:
             raise

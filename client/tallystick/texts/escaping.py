@@ -84,9 +84,12 @@ def for_json(data: Any) -> Any:  # noqa: ANN401 - any JSON
     This applies to fields that are `Exact`, exceed 2^53, or end in `_ns`. For example,
     `timestamp_ns` stays a number and gains `timestamp_ns_text`.
     """
-    if isinstance(data, Mapping):
+    if isinstance(data, dict | Mapping):  # the test for `Mapping` is slow
         made: dict[str, Any] = {}
         for name, value in data.items():
+            if type(value) is str:
+                made[name] = value
+                continue
             made[name] = int(value) if isinstance(value, Exact) else for_json(value)
             if _needs_text(name, value):
                 made[f"{name}{TEXT_SUFFIX}"] = str(value)

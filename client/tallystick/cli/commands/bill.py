@@ -1,13 +1,18 @@
 """`tallystick bill`: monthly charges by customer or by model."""
 
+import atexit
+import gc
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from datetime import date
+from functools import cache
+from operator import itemgetter
 from typing import Annotated, Any, Literal
 
 import typer
 
 from tallystick.cli.support.amounts import format_amount
+from tallystick.cli.support.collector import without_gc
 from tallystick.cli.support.formatting import counted
 from tallystick.cli.support.options import Options
 from tallystick.cli.support.output import CommandFailed, Report, Table
@@ -41,6 +46,7 @@ _Bills = dict[tuple[bytes, tuple[str, int]], Bill]
 
 
 @app.command()
+@without_gc()
 def bill(
     options: Options,
     customer: Annotated[
@@ -61,6 +67,7 @@ def bill(
     that customer's charges from all sellers. Only the key's accounts in the address book are
     included.
     """
+    atexit.register(gc.freeze)  # Python would scan all objects once more
     month = month or in_zone(time.time_ns(), parse_zone(zone)).strftime("%Y-%m")
     period = period_of(*_bounds(month), zone)
     with options.session() as opened:
@@ -157,16 +164,16 @@ def _accounts(opened: Session, customer: str) -> set[AccountId]:
 
 
 def _by_customer(bills: _Bills, names: Names) -> Table:
+    written = cache(format_amount)  # most discounts and refunds are 0
     rows = [
         (
             names.account(AccountId(customer)),
             f"{each.charges:,}",
-            *(format_amount(steps, *unit) for steps in _amounts(each)),
+            *[written(steps, *unit) for steps in _amounts(each)],
         )
-        for (customer, unit), each in sorted(
-            bills.items(), key=lambda item: names.account(AccountId(item[0][0]))
-        )
+        for (customer, unit), each in bills.items()
     ]
+    rows.sort(key=itemgetter(0))
     return Table(("customer", "charges>", "charged>", "discount>", "given back>", "total>"), rows)
 
 
@@ -188,7 +195,7 @@ def _by_model(bills: _Bills, texts: Mapping[bytes, str]) -> Table:
     return Table(("for", "charges>", "used", "amount>"), rows)
 
 
-def _meters(used: Mapping[bytes, int], texts: Mapping[bytes, str]) -> list[tuple[bytes, str]]:
+def _meters(used: Iterable[bytes], texts: Mapping[bytes, str]) -> list[tuple[bytes, str]]:
     named = [(meter, texts[meter]) for meter in used]
     return sorted(named, key=lambda each: (BY_LABEL.get(each[1], _LAST), each[1]))
 
@@ -205,6 +212,7 @@ def _total(bills: _Bills, amount: Literal["total", "estimated"]) -> str:
 
 
 def _data(bills: _Bills, names: Names, texts: Mapping[bytes, str]) -> list[dict[str, Any]]:
+    ordered = cache(lambda used: _meters(used, texts))
     return [
         {
             "customer": names.account(AccountId(customer)),
@@ -227,9 +235,7 @@ def _data(bills: _Bills, names: Names, texts: Mapping[bytes, str]) -> list[dict[
                     "charged": str(made.charged),
                     "estimated_charges": made.estimates,
                     "estimated_amount": str(made.estimated),
-                    "used": {
-                        text: str(made.used[meter]) for meter, text in _meters(made.used, texts)
-                    },
+                    "used": {text: str(made.used[meter]) for meter, text in ordered((*made.used,))},
                 }
                 for model, made in each.models.items()
             ],
