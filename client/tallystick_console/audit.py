@@ -1,6 +1,8 @@
 """The auditor's console: a read-only view of the whole ledger, in a process with an AUDIT key."""
 
 import asyncio
+import math
+import re
 import socket
 import threading
 import time
@@ -16,6 +18,7 @@ from starlette.responses import Response
 from tallystick.cli.support.options import session
 from tallystick.cli.support.session import Measure, Session
 from tallystick.errors import AccessDenied, ConfigurationError
+from tallystick.prices.meters import BY_LABEL
 from tallystick.texts.timestamps import parse_zone
 from tallystick_console import limits
 from tallystick_console.audit_reports import Follower, read_acts, read_reads
@@ -27,6 +30,8 @@ from tallystick_console.web.text import translatable
 from tallystick_gateway.logins import Login, Logins, Role
 from tallystick_gateway.settings import Console
 from tallystick_gateway.store.database import Database
+
+_LONG_ID: Final = re.compile(r"\b([0-9a-f]{12})[0-9a-f]{20,}\b")
 
 
 class Auditor:
@@ -61,8 +66,9 @@ def usage(auditor: Auditor, visit: Visit) -> Response:
     total = Counter[str]()
     for each in rows.values():
         total.update(each)
+    meters = sorted(total, key=lambda each: (BY_LABEL.get(each, math.inf), each))
     ranked = sorted(rows.items(), key=lambda each: -each[1].total())
-    values = {"period": period, "total": total, **_page_of(visit, ranked)}
+    values = {"period": period, "total": total, "meters": meters, **_page_of(visit, ranked)}
     return _render(auditor, visit, "audit_usage", reading, **values)
 
 
@@ -102,8 +108,8 @@ def nodes(auditor: Auditor, visit: Visit) -> Response:
 def _render(
     auditor: Auditor, visit: Visit, template: str, reading: Reading[Any], **values: object
 ) -> Response:
-    done = auditor.totals.next_sequence - 1
-    return reading.reload(visit.render(template, reading=reading, done=done, **values))
+    values |= {"done": auditor.totals.next_sequence - 1, "short": partial(_LONG_ID.sub, r"\1…")}
+    return reading.reload(visit.render(template, reading=reading, **values))
 
 
 def _page_of(visit: Visit, rows: Sequence[object]) -> dict[str, object]:

@@ -8,8 +8,13 @@ import pytest
 from tests.console.test_audit import text_of
 from tests.gateway.processes import gateway, ledger, sell
 
+from tallystick import Client, Scope, SigningKey
+from tallystick_cluster.commands.cluster import make_cluster
+from tallystick_cluster.genesis_parameters import Terms
 from tallystick_cluster.layout import free_addresses
-from tallystick_cluster.manage import stop_nodes
+from tallystick_cluster.manage import start_all, stop_nodes
+from tallystick_console.operator_nodes import read_nodes
+from tallystick_console.web.text import templates
 from tallystick_gateway import ApiKeys, live_status
 from tallystick_gateway.logins import Login, Logins, Role
 
@@ -47,3 +52,17 @@ def test_the_page_shows_what_is_down_and_what_was_not_charged(tmp_path):
                 wait_for(browser, "taking part 2 / 3", "Node 3 does not take part")
                 stop_nodes(layout)
                 wait_for(browser, "No node responds", "too late", upstream)
+
+
+def test_a_waiting_proposal_is_listed_for_an_operator_key(tmp_path):
+    second = SigningKey(b"\2" * 32).public_key
+    layout = make_cluster(tmp_path, 1, Terms(operators=(second,), operator_quorum=2))
+    try:
+        start_all(layout, 60)
+        with Client.from_profile(tmp_path) as client:
+            client.keys.add(SigningKey(b"\3" * 32), Scope.AUDIT)
+            nodes = read_nodes(client)
+    finally:
+        stop_nodes(layout)
+    macros = templates("en").get_template("operator_macros.html").make_module({"when": str})
+    assert nodes.proposals[0].name in macros.nodes(nodes)

@@ -22,7 +22,7 @@ import sqlite3
 from collections.abc import Iterable, Iterator, Sequence
 from datetime import UTC
 from enum import IntEnum
-from typing import Final
+from typing import Any, Final
 
 from tallystick.statements.invoice import Sum
 from tallystick.texts.timestamps import LAST_NS, month_of
@@ -99,7 +99,7 @@ def split(values: Values) -> Iterator[tuple[int | None, ...]]:
             yield first, shift, *rest
 
 
-def add_row(total: Sum | None, row: Sequence[int], meters: Sequence[bytes]) -> Sum:
+def add_row(total: Sum | None, row: Sequence[Any], meters: Sequence[bytes]) -> Sum:
     """Adds a row in the form of `split`, or a sum of such rows, to `total` or to a new sum."""
     first, shift, *values = row
     if total is None and not first and not shift:
