@@ -60,6 +60,8 @@ nav:
       - guides/gateway.md
       - guides/routing.md
       - guides/hub.md
+      - guides/console.md
+      - guides/top-up.md
       - guides/metering.md
       - guides/sdk.md
       - guides/payments.md

@@ -16,7 +16,7 @@ from tallystick_console.console import Console
 from tallystick_console.web.site import Period, Viewer
 
 _K = TypeVar("_K", bound=Hashable)
-_CHART_TOP, _CHART_HEIGHT = 8, 82  # in percent; the labels of the days are below
+_CHART_TOP, _CHART_HEIGHT = 4, 86  # in percent; the labels of the days are below
 _MONTH_DAYS_PER_LABEL: Final = 5
 
 
@@ -154,5 +154,6 @@ def chart_of(summary: Summary, period: Period) -> Chart | None:
 
 
 def _round_up(number: int) -> int:
+    """Rounds up to one significant digit."""
     power: int = 10 ** (len(str(number)) - 1)
-    return next(x for x in (power, 2 * power, 3 * power, 5 * power, 10 * power) if x >= number)
+    return -(-number // power) * power

@@ -32,7 +32,7 @@ def chromium() -> Iterator[Any]:
 
 @contextmanager
 def auditors_link(dev: DevLedger) -> Iterator[str]:
-    command = [TALLYSTICK, "console", "audit", "-k", "auditor", "-p", dev.directory]
+    command = [TALLYSTICK, "console", "audit", "-k", "operator.audit", "-p", dev.directory]
     command += ["--listen", "127.0.0.1:0", "--dir", dev.directory / "audit"]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
         try:
@@ -77,7 +77,6 @@ def every_page(browser: Any, dev: DevLedger) -> Iterator[tuple[str, Any]]:
 
 def variants(page: Any) -> Iterator[str]:
     """Shows a page in both languages, both color schemes and both widths, and names each."""
-    url, mark, fragment = page.url.partition("#")
     for language, scheme, size in (
         ("zh-CN", "light", PHONE),
         ("zh-CN", "dark", DESKTOP),
@@ -85,7 +84,8 @@ def variants(page: Any) -> Iterator[str]:
         ("en", "light", DESKTOP),
     ):
         if page.get_attribute("html", "lang") != language:
-            page.goto(f"{url.partition('?')[0]}?lang={language}{mark}{fragment}")
+            with page.expect_navigation():
+                page.click(f"a[hreflang={language}]")
         page.set_viewport_size(size)
         page.emulate_media(color_scheme=scheme)
         yield f"{language}-{'phone' if size is PHONE else 'desktop'}"

@@ -25,7 +25,7 @@ from tallystick_gateway.store.database import Database
     ],
 )
 def test_amounts_are_exact_with_their_last_digits_smaller(steps, exponent, large, small):
-    assert text.amount(steps, exponent) == f"<data>{large}<small>{small}</small></data>"
+    assert [*map(text_of, text.amount(steps, exponent).split("<small>"))] == [large, small]
 
 
 @pytest.mark.parametrize(

@@ -73,7 +73,7 @@ LAYERS: Final[dict[str, frozenset[str]]] = {
     "tallystick": frozenset({"tallystick_core", "tallystick_ledger", "tallystick_proto"}),
     "tallystick_bridge": frozenset({"tallystick"}),
     "tallystick_gateway": frozenset({"tallystick"}),
-    "tallystick_console": frozenset({"tallystick", "tallystick_gateway"}),
+    "tallystick_console": frozenset({"tallystick", "tallystick_gateway", "tallystick_ledger"}),
     "tallystick_node": frozenset({"tallystick_core", "tallystick_ledger", "tallystick_proto"}),
     "tallystick_cluster": FIRST_PARTY - _ABOVE_CLUSTER,
     "tallystick_admin": FIRST_PARTY - _ABOVE_CLUSTER,

@@ -8,6 +8,7 @@ function takeFragment() {
     input.value = location.hash.slice(1);
     input.closest("label").hidden = true;
     input.form.querySelector("button").focus();
+    for (const link of document.querySelectorAll("a[hreflang]")) link.hash = location.hash;
     history.replaceState(null, "", location.pathname);
   }
 }
@@ -30,12 +31,26 @@ for (const button of document.querySelectorAll("[data-confirm]")) {
   });
 }
 
-// On a phone, each row of a table is a block whose cells show their column's heading.
-for (const table of document.querySelectorAll("thead")) {
-  const headings = [...table.rows[0].cells].map((cell) => cell.textContent);
-  if (headings.length < 4) continue;
-  table.parentElement.classList.add("stacks");
-  for (const row of table.parentElement.tBodies[0].rows) {
-    for (const cell of row.cells) cell.dataset.label = headings[cell.cellIndex];
+// Hides empty columns, and lines up decimal points. On a phone, each row of a wide table is a block
+// whose cells show their column's heading.
+function arrange(table) {
+  const rows = [...table.tBodies[0].rows];
+  let shown = 0;
+  for (const heading of table.tHead.rows[0].cells) {
+    const cells = rows.map((row) => row.cells[heading.cellIndex]).filter(Boolean);
+    const isEmpty = cells.every((cell) => !cell.textContent.trim());
+    for (const cell of [heading, ...cells]) {
+      cell.hidden = isEmpty;
+      cell.dataset.label = heading.textContent;
+    }
+    shown += !isEmpty;
+    const fractions = cells.flatMap((cell) => [...cell.querySelectorAll(".number data span")]);
+    const width = Math.max(0, ...fractions.map((each) => each.getBoundingClientRect().width));
+    for (const each of fractions) each.style.setProperty("--fraction", `${width}px`);
   }
+  table.classList.toggle("stacks", shown > 3);
+}
+document.querySelectorAll("table").forEach(arrange);
+for (const details of document.querySelectorAll("details:has(table)")) {
+  details.addEventListener("toggle", () => arrange(details.querySelector("table")));
 }

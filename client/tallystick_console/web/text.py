@@ -81,8 +81,8 @@ def amount(steps: int, exponent: int) -> Markup:
     zeros = len(fraction) - len(fraction.lstrip("0"))
     shown = 2 if int(whole) else max(2, zeros + _LEADING_DIGITS)
     sign = "\N{MINUS SIGN}" if steps < 0 else ""
-    head = f"{sign}{int(whole):,}{point}{fraction[:shown]}"
-    return Markup("<data>{}<small>{}</small></data>").format(head, fraction[shown:])
+    parts = f"{sign}{int(whole):,}", point + fraction[:shown], fraction[shown:]
+    return Markup("<data>{}<span>{}<small>{}</small></span></data>").format(*parts)
 
 
 @cache

@@ -1,0 +1,79 @@
+"""The console's totals equal `tallystick statement`, also with odd offsets and clock changes."""
+
+import json
+import re
+import time
+from datetime import date, timedelta
+
+import pytest
+from tests.console.browsing import Visitor, steps, table, text, tile
+from typer.testing import CliRunner
+
+from tallystick.cli import app
+from tallystick.texts.timestamps import parse_instant
+from tallystick_cluster.dev import sample_clock
+from tallystick_cluster.testing import running
+from tallystick_gateway import ApiKeys, Settings
+from tallystick_gateway.providers import Members
+
+pytestmark = [pytest.mark.patient, pytest.mark.thorough]
+# The traffic comes every six hours until then. New York's clocks go back on 1 November, so 04:30
+# UTC is in that day twice. 16:30 is the next day in Shanghai, but not in Kathmandu.
+END = "2026-11-16T04:30:00Z"
+MONTHS = {"2026-10": "2026-11-01", "2026-11": "2026-12-01"}
+DAYS = [date(2026, 10, 31), date(2026, 11, 1), date(2026, 11, 2)]
+
+
+@pytest.fixture(scope="module")
+def directory(tmp_path_factory):
+    where, shift_ns = tmp_path_factory.mktemp("totals") / "dev", time.time_ns() - parse_instant(END)
+    earlier = sample_clock._SITE_CUSTOMIZE.replace("real_ns() -", f"real_ns() - {shift_ns} -")
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(sample_clock, "_SITE_CUSTOMIZE", earlier)
+        sample_clock.write_sample_traffic(where)
+    return where
+
+
+def stated(directory, accounts, zone, start, end) -> int:
+    """Returns by how much the balances of the accounts rose, according to their statements."""
+    command = ["statement", "--json", "-p", str(directory), "-k", "operator.audit", "--zone", zone]
+    command += ["--from", str(start), "--to", str(end), *(f"-a{each}" for each in accounts)]
+    result = CliRunner().invoke(app, command)
+    assert result.exit_code == 0, result.output
+    statements = json.loads(result.stdout)["statements"]
+    moved = [each["movements"] for each in statements]
+    return sum(int(each["credits_posted"]) - int(each["debits_posted"]) for each in moved)
+
+
+@pytest.mark.parametrize("zone", ["UTC", "Asia/Shanghai", "Asia/Kathmandu", "America/New_York"])
+def test_months_and_days_equal_the_statements(directory, zone):
+    with running(directory, "--time-zone", zone) as dev:
+        origin, keys = dev.base_url.removesuffix("/v1"), ApiKeys(directory / "gateway")
+        joined = [each.file.account for each in Members(keys.database).all()]
+        sellers = [Settings.load(directory / "gateway").account, *joined]
+        for role, path, accounts in (
+            ("seller", "/revenue", sellers),
+            ("provider", "/earnings", joined),
+        ):
+            visitor, days = Visitor(origin, dev.login_links[role]), {}
+            for month, end in MONTHS.items():
+                page, expected = (
+                    visitor.page(path, month=month),
+                    stated(directory, accounts, zone, f"{month}-01", end),
+                )
+                assert "Agrees with the ledger" in page
+                assert steps(tile(page, "(?:Revenue|Earned) in")) == expected > 0
+                for grouping in ("Day", "Model", *(("Provider", "Customer") * (role == "seller"))):
+                    rows = {x[0]: steps(x[5]) for x in table(page, grouping) if x[0] != "Total"}
+                    assert sum(rows.values()) == expected, grouping
+                    days |= rows
+            for day in DAYS:
+                expected = stated(directory, accounts, zone, day, day + timedelta(days=1))
+                assert days[str(day)] == expected, day
+                rows = visitor.get("/calls.csv", **{"from": day, "to": day}).text.splitlines()[1:]
+                assert sum(int(row.rpartition(",")[2]) for row in rows) == expected
+                assert {row[:10] for row in rows} == {str(day)}
+        page = Visitor(origin, dev.api_key).page("/account", month="2026-11")
+        spent = -stated(directory, ["acme.USD"], zone, "2026-11-01", "2026-12-01")
+        granted = re.search(r"Grants paid (\S+)", text(page))
+        assert steps(tile(page, "Spent in")) - (steps(granted[1]) if granted else 0) == spent > 0
