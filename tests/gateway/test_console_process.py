@@ -20,7 +20,9 @@ from yarl import URL
 
 from tallystick import ConfigurationError
 from tallystick_gateway import ApiKeys, Gateway, console_process, limits, live_status
-from tallystick_gateway.http.console_proxy import client_address
+from tallystick_gateway.http import console_proxy
+from tallystick_gateway.http.connection_limits import IdleConnections
+from tallystick_gateway.http.console_proxy import client_address, network_of
 from tallystick_gateway.http.exchange import Exchange
 from tallystick_gateway.providers import Members
 from tallystick_gateway.workers import Supervisor
@@ -88,8 +90,21 @@ async def test_requests_and_responses_are_forwarded_unchanged(place, monkeypatch
 @thorough
 async def test_a_download_takes_a_slot_of_the_console_until_its_client_leaves(place, monkeypatch):
     monkeypatch.setattr(limits, "MAX_CONSOLE_REQUESTS", 1)
-    settings = place.settings(console={}, max_calls=1)
+    monkeypatch.setattr(console_proxy, "BODY_TIMEOUT_S", 0.5)
+    settings, served, add = place.settings(console={}, max_calls=1), set(), IdleConnections.add
+
+    def add_idle(idle, connection, *, has_served):
+        served.add(has_served)
+        add(idle, connection, has_served=has_served)
+
+    monkeypatch.setattr(IdleConnections, "add", add_idle)
     async with Gateway(settings) as gateway, browser(gateway.url) as send:
+        reader, writer = await asyncio.open_connection("127.0.0.1", URL(gateway.url).port)
+        writer.write(b"POST /console/ HTTP/1.1\r\nhost: a\r\ncontent-length: 1\r\n\r\n")
+        assert (await send("/console/")).status == 200  # a request without its body has no slot
+        assert b" 408 " in await reader.readline()
+        writer.close()
+        assert served == {False}
         async with send.open("/console/endless") as download:
             assert await download.content.readline() == b"first\n"
             assert (await send("/console/")).status == 429
@@ -153,6 +168,12 @@ async def test_a_missing_package_or_secret_prevents_the_start(place, monkeypatch
 def test_only_a_private_peer_is_trusted_as_a_proxy(peer, forwarded, expected):
     scope = {"client": (peer, 1), "headers": [(b"x-forwarded-for", x.encode()) for x in forwarded]}
     assert client_address(Exchange(scope, None, None)) == expected
+
+
+def test_an_ipv6_network_counts_as_one_client():
+    addresses = "2001:db8::1", "2001:db8::f:0:0:2", "2001:db8:0:1::1", "1.1.1.1", "1.1.1.2", ""
+    first, second, *others = map(network_of, addresses)
+    assert (first, len({first, *others})) == (second, 5)
 
 
 @thorough

@@ -78,12 +78,12 @@ class Connection(HttpToolsProtocol):
         self._stalled: asyncio.TimerHandle | None = None
 
     @contextmanager
-    def busy(self) -> Iterator[None]:
+    def busy(self, *, is_call: bool) -> Iterator[None]:
         """Marks the connection as busy, so that it is not closed as idle during the `with`
-        statement.
+        statement. Only an authenticated call makes it one of the last to be closed afterwards.
         """
         self._idle.remove(self)
-        self._has_served = True
+        self._has_served |= is_call
         self._calls += 1
         try:
             yield

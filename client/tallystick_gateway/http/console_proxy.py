@@ -2,7 +2,7 @@
 
 import asyncio
 from contextlib import suppress
-from ipaddress import IPv4Address, IPv6Address, ip_address
+from ipaddress import IPv4Address, IPv6Address, ip_address, ip_network
 from typing import Final
 
 import aiohttp
@@ -17,6 +17,7 @@ from tallystick_gateway.http.exchange import Disconnected, Exchange
 from tallystick_gateway.logins import CONSOLE_PATH
 
 CLIENT_HEADER: Final = "x-tallystick-client"
+BODY_TIMEOUT_S: Final = 5.0  # forms and Stripe's events have a few kB
 _HOP_BY_HOP: Final = frozenset(
     {"connection", "expect", "keep-alive", "te", "trailer", "transfer-encoding", "upgrade"}
 )
@@ -56,15 +57,20 @@ class ConsoleProxy:
             await RedirectResponse(f"{CONSOLE_PATH}/")(scope, exchange.receive, send)
             return
         try:
-            with suppress(Disconnected), self._slots.slot(client), exchange.keep_open():
-                async with await self._request(exchange, client) as response:
-                    await _relay(exchange, response, send)
+            with suppress(Disconnected):
+                # First, so that a client that sends no body takes no slot.
+                body = await exchange.body(limits.MAX_CONSOLE_BODY_BYTES, BODY_TIMEOUT_S)
+                with self._slots.slot(network_of(client)), exchange.keep_open(is_call=False):
+                    async with await self._request(exchange, client, body) as response:
+                        await _relay(exchange, response, send)
         except ApiError as error:
             page = PlainTextResponse(error.message, error.status, _ERROR_HEADERS | error.headers)
             await page(scope, exchange.receive, send)
 
-    async def _request(self, exchange: Exchange, client: str) -> aiohttp.ClientResponse:
-        scope, body = exchange.scope, await exchange.body(limits.MAX_CONSOLE_BODY_BYTES)
+    async def _request(
+        self, exchange: Exchange, client: str, body: bytes
+    ) -> aiohttp.ClientResponse:
+        scope = exchange.scope
         path, query = (scope[x].decode("latin-1") for x in ("raw_path", "query_string"))
         url = URL.build(scheme="http", host="console", path=path, query_string=query, encoded=True)
         headers = [each for each in exchange.headers.items() if each[0] not in _NOT_IN_REQUESTS]
@@ -107,6 +113,11 @@ def client_address(exchange: Exchange) -> str:
     peer = _parse_address((exchange.scope.get("client") or [""])[0])
     forwarded = ",".join(exchange.headers.getlist("x-forwarded-for")).rpartition(",")[2]
     return str((peer and peer.is_private and _parse_address(forwarded)) or peer or "")
+
+
+def network_of(address: str) -> str:
+    """Returns an IPv4 address, or an IPv6 address's /64 network, all of which one client has."""
+    return str(ip_network(f"{address}/64", strict=False)) if ":" in address else address
 
 
 def _parse_address(text: str) -> IPv4Address | IPv6Address | None:

@@ -44,14 +44,14 @@ class Exchange:
             raise invalid_request(name, f"Invalid {name}. Expected a number from 1 to {most}.")
         return int(text or default)
 
-    def keep_open(self) -> AbstractContextManager[None]:
+    def keep_open(self, *, is_call: bool = True) -> AbstractContextManager[None]:
         """Returns a context manager that exempts the connection from the limits on idle
-        connections.
+        connections. `is_call` is false for a request that anybody can make.
         """
         connection = self.scope.get("state", {}).get(CONNECTION)
-        return nullcontext() if connection is None else connection.busy()
+        return nullcontext() if connection is None else connection.busy(is_call=is_call)
 
-    async def body(self, limit: int) -> bytes:
+    async def body(self, limit: int, timeout_s: float | None = None) -> bytes:
         """Reads the request body, up to `limit` bytes.
 
         Raises:
@@ -61,7 +61,7 @@ class Exchange:
         parts, size = [], 0
         is_too_large = int(self.headers.get("content-length", 0)) > limit
         try:
-            async with asyncio.timeout(limits.CLIENT_TIMEOUT_S):
+            async with asyncio.timeout(timeout_s or limits.CLIENT_TIMEOUT_S):
                 while not is_too_large:
                     message = await self.receive()
                     if message["type"] == "http.disconnect":
