@@ -19,6 +19,7 @@ from tallystick_gateway.errors import (
     CreditPending,
     DatabaseUnavailable,
 )
+from tallystick_gateway.fairness import RateLimit
 from tallystick_gateway.settings import Settings, Stripe
 from tallystick_gateway.top_up import TopUps
 
@@ -32,6 +33,7 @@ _DECIMALS: Final = dict.fromkeys(
 ) | dict.fromkeys(("bhd", "jod", "kwd", "omr", "tnd"), 3)
 _ID: Final = re.compile("[0-9a-f]{32}")
 _log = logging.getLogger("tallystick.console")
+_rejections = RateLimit(per_minute=1)  # in the log, since anybody can cause them
 _Response = tuple[int, dict[str, str]]
 
 stripe.enable_telemetry = False
@@ -47,12 +49,17 @@ class _Event(BaseModel):
     data: _Data
 
 
+class _Totals(BaseModel):
+    amount_tax: StrictInt = Field(default=0, ge=0)
+
+
 class _Session(BaseModel):
     id: str = Field(pattern=r"^cs_[A-Za-z0-9_]{1,250}$")
     mode: str
     payment_link: str = Field(pattern=r"^plink_\w{1,100}$")
     currency: str = Field(pattern="^[a-z]{3}$")
     amount_total: StrictInt = Field(ge=0, lt=2**63)
+    total_details: _Totals | None = None
     client_reference_id: str | None = None
     payment_intent: str | None = Field(default=None, pattern=r"^[A-Za-z0-9_]{1,100}$")
 
@@ -66,8 +73,11 @@ async def receive(top_ups: TopUps, settings: Settings, body: bytes, signature: s
     if options is None:
         return 404, {"error": "This gateway takes no payments through Stripe."}
     try:
-        stripe.WebhookSignature.verify_header(body, signature, options.secret, MAX_AGE_S)
+        stripe.WebhookSignature.verify_header(body.decode(), signature, options.secret, MAX_AGE_S)
     except (stripe.SignatureVerificationError, ValueError, TypeError):  # the last two: not ASCII
+        if not _rejections.wait_s(SOURCE):
+            _rejections.add(SOURCE)
+            _log.warning("Rejected a Stripe signature. Check %s.", options.secret_variable)
         return 400, {"error": f"The signature is invalid, or older than {MAX_AGE_S} seconds."}
     try:
         event = _Event.model_validate_json(body)
@@ -112,15 +122,20 @@ def _require_top_up(event: _Event, session: _Session, options: Stripe) -> Accoun
     return AccountId(bytes.fromhex(reference))
 
 
+def _decimal(amount: int, currency: str) -> str:
+    whole, fraction = divmod(amount, 10 ** (n := _DECIMALS.get(currency, 2)))
+    return f"{whole}.{fraction:0{n}}".rstrip("0").rstrip(".")
+
+
 async def _credit(top_ups: TopUps, options: Stripe, event: _Event, session: _Session) -> _Response:
-    whole, fraction = divmod(session.amount_total, 10 ** (n := _DECIMALS.get(session.currency, 2)))
-    paid = f"{whole}.{fraction:0{n}}".rstrip("0").rstrip(".")
+    tax = session.total_details.amount_tax if session.total_details else 0  # the seller owes it
+    paid = _decimal(session.amount_total, session.currency)
     note = f"{paid} {session.currency.upper()} {session.payment_intent or ''}".strip()
     amount = 0
     try:
         if session.currency != options.currency:
             raise InvalidArgument(f"The currency is {session.currency}, not {options.currency}.")
-        amount = top_ups.read_amount(paid)
+        amount = top_ups.read_amount(_decimal(max(0, session.amount_total - tax), session.currency))
         account = _require_top_up(event, session, options)
         await top_ups.credit(SOURCE, session.id, account, amount, note)
     except InvalidArgument as error:

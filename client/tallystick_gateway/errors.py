@@ -92,10 +92,17 @@ class CreditConflict(TallystickError):  # noqa: N818 - as above
 
 
 class CreditFailed(TallystickError):  # noqa: N818 - as above
-    """The account does not exist, is closed or has another unit. Nothing was transferred."""
+    """The account cannot receive the payment. Nothing was transferred."""
 
     code = "CREDIT_FAILED"
     default_advice = "Credit the same payment to another account."
+
+
+class CreditCancelled(CreditFailed):
+    """The seller has cancelled the payment permanently."""
+
+    code = "CREDIT_CANCELLED"
+    default_advice = "To credit it after all, use another id."
 
 
 class CodeRefused(TallystickError):  # noqa: N818 - as above

@@ -17,6 +17,7 @@ relative to the directory.
 """
 
 import json
+import logging
 import os
 import re
 from collections.abc import Iterator, Mapping
@@ -448,9 +449,15 @@ class Settings(Section):
 
 
 def require_stripe_secret(settings: Settings) -> None:
-    """Raises ConfigurationError if Stripe is configured without its signing secret."""
+    """Raises ConfigurationError if Stripe is configured without its signing secret, and warns if
+    it is in test mode.
+    """
     if settings.top_up and settings.top_up.stripe:
         _ = settings.top_up.stripe.secret
+        if not settings.top_up.stripe.live_mode:
+            logging.getLogger("tallystick.gateway").warning(
+                "top_up.stripe.live_mode is false: Stripe's test card buys real credit."
+            )
 
 
 def as_toml(settings: Settings) -> str:

@@ -6,6 +6,7 @@ import signal
 import sys
 import time
 from contextlib import closing
+from dataclasses import replace
 
 import pytest
 from sqlalchemy import select
@@ -13,13 +14,14 @@ from tests.gateway.replica_processes import until
 from tests.top_up.conftest import DAILY, FLOAT, USD, Shop, on_both
 from tests.top_up.killed import STEPS
 
-from tallystick import AsyncClient, InvalidArgument, LimitOf, Stored
+from tallystick import AsyncClient, Client, InvalidArgument, LimitOf, Stored, TallystickError
 from tallystick.profile import load_signer
 from tallystick_gateway.errors import (
     CodeExpired,
     CodeNotFound,
     CodeUsed,
     ConfigurationError,
+    CreditCancelled,
     CreditConflict,
     CreditFailed,
     CreditPending,
@@ -29,8 +31,8 @@ from tallystick_gateway.errors import (
 )
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.maintenance import back_up, restore
-from tallystick_gateway.store.schema import METADATA
-from tallystick_gateway.top_up import FloatStatus, TopUps, float_account, service
+from tallystick_gateway.store.schema import CREDITS, FLOAT_TRANSFERS, METADATA
+from tallystick_gateway.top_up import FloatStatus, TopUps, float_account, open_float, service
 from tallystick_gateway.top_up.payments import Payments
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
@@ -143,13 +145,21 @@ async def test_a_payment_to_a_bad_account_fails_and_can_be_assigned_again(shop: 
         f"U{ann.hex()[:6].upper()}", exponent=2, issuer=shop.issuer.principal
     )
     other = (await shop.client.accounts.open(unit.id, signer=shop.issuer)).id
-    for account, reason in ((b"x" * 16, "not exist"), (closed, "closed"), (other, "another unit")):
+    frozen = await shop.account()
+    await shop.client.accounts.freeze(frozen, signer=shop.issuer)
+    bad = {b"x" * 16: "not exist", closed: "closed", other: "another unit", frozen: "frozen"}
+    for account, reason in bad.items():
         with pytest.raises(CreditFailed, match=reason):
             await top_ups.credit("bank", "1", account, USD)
     assert await top_ups.float_status() == FloatStatus(FLOAT, DAILY, 0, 0, failed_count=1)
     assert await top_ups.retry_pending() == 0
     assert (await top_ups.credit("bank", "1", ann, 2 * USD)).status == "credited"
     assert await shop.balance(ann) == 2 * USD
+    await top_ups.record_failure("stripe", "1", USD, "", "no account")
+    await top_ups.cancel("stripe", "1")
+    with pytest.raises(CreditCancelled):
+        await top_ups.credit("stripe", "1", ann, USD)
+    assert await top_ups.credits(limit=5, only_open=True) == []
 
 
 async def test_bad_input_records_nothing(shop: Shop):
@@ -225,3 +235,111 @@ async def test_an_old_backup_credits_nothing_twice(shop: Shop, tmp_path, monkeyp
             await top_ups.redeem(code, bob)
         await top_ups.redeem(unused, bob)
     assert (await shop.balance(ann), await shop.balance(bob)) == (3 * USD, USD)
+
+
+async def interrupt(shop: Shop, monkeypatch, step: str, account) -> None:
+    """Leaves the payment `step` as a kill at that step does."""
+
+    def fail(*_, **__):
+        raise TimeoutError
+
+    with monkeypatch.context() as patched:
+        patched.setattr(*STEPS[step], fail)
+        with pytest.raises(CreditPending):
+            await shop.top_ups.credit("bank", step, account, USD)
+
+
+async def replace_float(shop: Shop, *, only_key: bool) -> None:
+    def work():
+        options = {"owner": shop.float_owner, "unit": "USD", "daily_limit": DAILY}
+        existing = shop.settings.top_up if only_key else None
+        with Client.from_profile(shop.settings.profile) as client:
+            return open_float(client, shop.settings.directory, **options, existing=existing)
+
+    shop.configure(top_up=await asyncio.to_thread(work))
+
+
+async def test_only_a_payment_that_cannot_be_committed_is_cancelled(shop: Shop, monkeypatch):
+    ann, top_ups = await shop.account(), shop.top_ups
+    for step, error in (("transferred", CreditConflict), ("signed", CreditPending)):
+        await interrupt(shop, monkeypatch, step, ann)
+        with pytest.raises(error, match=r"already credited|may still be committed"):
+            await top_ups.cancel("bank", step)
+    assert await shop.balance(ann) == USD  # cancelling sent nothing
+    with pytest.raises(NotFound):
+        await top_ups.cancel("bank", "typo")
+    with pytest.raises(FloatExhausted):
+        await top_ups.credit("bank", "typo", ann, FLOAT)
+    for _ in range(2):
+        await top_ups.cancel("bank", "typo")
+    codes = [(await top_ups.create_codes(FLOAT, 1, batch_id=x))[0] for x in "abc"]
+    for code in codes:
+        with pytest.raises(FloatExhausted):
+            await top_ups.redeem(code, ann)
+    await top_ups.revoke_batch("a")
+    assert (await top_ups.float_status()).pending_count == 3
+    top_ups._codes.revoke("b")  # as if it were killed before it cancelled anything
+    await shop.fill(10 * FLOAT)
+    assert await top_ups.retry_pending() == 2
+    for amount in (FLOAT, USD):
+        with pytest.raises(CreditCancelled):
+            await top_ups.credit("bank", "typo", ann, amount)
+    statuses = [x.status for x in await top_ups.credits(limit=4)]
+    assert statuses == ["credited", "cancelled", "cancelled", "cancelled"]
+    assert await shop.balance(ann) == FLOAT + 2 * USD
+
+
+async def test_a_frozen_float_is_not_blamed_on_the_customer(shop: Shop, monkeypatch):
+    ann, top_ups, submit = await shop.account(), shop.top_ups, AsyncClient.submit
+    own = shop.settings.top_up.account
+
+    async def freeze_and_submit(*arguments, **more):
+        await shop.client.accounts.freeze(own, signer=shop.float_owner)
+        return await submit(*arguments, **more)
+
+    with monkeypatch.context() as patched:
+        patched.setattr(AsyncClient, "submit", freeze_and_submit)
+        with pytest.raises(CreditPending, match="float is closed or frozen"):
+            await top_ups.credit("bank", "1", ann, USD)
+    refused = Payments(shop.database).get("bank", "1")
+    assert await top_ups.retry_pending() == 0
+    assert Payments(shop.database).get("bank", "1") == refused  # no other envelope was sent
+    await shop.client.accounts.unfreeze(own, signer=shop.float_owner)
+    assert (await top_ups.retry_pending(), await shop.balance(ann)) == (1, USD)
+
+
+async def test_a_new_key_or_float_credits_nothing_twice(shop: Shop, monkeypatch):
+    ann, stolen = await shop.account(), load_signer(shop.settings.directory / "float.key", None)
+    await shop.top_ups.credit("bank", "1", ann, USD)
+    await interrupt(shop, monkeypatch, "signed", ann)
+    await replace_float(shop, only_key=True)
+    with pytest.raises(TallystickError, match=r"(?i)revoked"):
+        await shop.client.payments.transfer(shop.settings.top_up.account, ann, 1, signer=stolen)
+    assert (await shop.top_ups.retry_pending(), await shop.top_ups.verify()) == (1, 0)
+    await interrupt(shop, monkeypatch, "transferred", ann)
+    await replace_float(shop, only_key=False)
+    await shop.fill(FLOAT)
+    top_ups, name = shop.top_ups, ("bank", "transferred")
+    for work in (top_ups.credit(*name, ann, USD), top_ups.cancel(*name)):
+        with pytest.raises(CreditPending, match="former float"):
+            await work
+    assert (await top_ups.verify(), await shop.balance(ann)) == (0, 3 * USD)
+
+
+@on_both
+async def test_verify_pays_only_what_a_restored_ledger_has_lost(shop: Shop, monkeypatch):
+    monkeypatch.setattr(float_account, "MAX_PAGE_RECORDS", 1)
+    ann, top_ups, payments = await shop.account(), shop.top_ups, Payments(shop.database)
+    kept, moved = [await top_ups.credit("bank", x, ann, USD) for x in ("kept", "moved")]
+    # A restore leaves a row and a cached transfer whose sequence number is now another record's.
+    payments.record("bank", "lost", ann, USD, "")
+    lost = replace(kept, payment_id="lost")
+    payments.complete(lost)
+    with shop.database.connect() as connection:
+        cached = dict(connection.execute(select(FLOAT_TRANSFERS)).mappings().one())
+        connection.execute(FLOAT_TRANSFERS.insert(), cached | {"reference": f"{lost.key:x}"})
+        update = CREDITS.update().where(CREDITS.c.payment_id == "moved")
+        connection.execute(update.values(sequence=1, envelope=b""))
+    assert (await top_ups.verify(), await top_ups.retry_pending()) == (2, 2)
+    assert (await top_ups.verify(), await shop.balance(ann)) == (0, 3 * USD)
+    assert payments.get("bank", "moved")[0].sequence == moved.sequence

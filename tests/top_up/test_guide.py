@@ -41,12 +41,13 @@ def test_the_commands_on_the_page_work(run: Run, page: str):
         said[" ".join(words[:2])] = json.loads(ran.out or "{}")
     listed = said["top-up list"]
     assert [listed[x] for x in ("credited", "float_available")] == ["130.00", "70.00"]
-    assert listed["daily_remaining"] == "1870.00"
-    assert said["top-up retry"] == {"credited": 1, "pending": 0}
+    assert (listed["daily_remaining"], listed["pending"]) == ("2000.00", "0.00")
+    assert said["top-up retry"] == {"credited": 0, "pending": 0, "lost": 0}
     assert len({*said["top-up codes"]["codes"]}) == 100
     with Path("bank.csv").open() as file:
         rows = [(x["payment_id"], x["amount"], x["status"]) for x in csv.DictReader(file)]
-    assert rows == [("2026-1043", "80.00", "credited"), ("2026-1042", "50.00", "credited")]
+    assert rows[0] == ("2026-1044", "900.00", "cancelled")
+    assert rows[1:] == [("2026-1043", "80.00", "credited"), ("2026-1042", "50.00", "credited")]
     assert "2026-1042" in run("top-up", "list").out
     for option in (("--source", "stripe"), ("--to", "2020-01-01"), ("--from", "2200-01-01")):
         assert json.loads(run("top-up", "list", *option, "--json").out)["credits"] == []

@@ -12,10 +12,13 @@ from stripe import WebhookSignature
 from tests.gateway.replica_processes import TIMEOUT_S, Replica, replica
 from tests.top_up.conftest import FLOAT, USD, Shop
 
+from tallystick_console import stripe_webhook
 from tallystick_console.stripe_webhook import receive
 from tallystick_gateway import ApiKeys, Gateway, Payer
+from tallystick_gateway.fairness import RateLimit
 from tallystick_gateway.http.admin import TOKEN_VARIABLE
 from tallystick_gateway.logins import Login, Logins, Role
+from tallystick_gateway.settings import require_stripe_secret
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 
@@ -72,8 +75,13 @@ async def deliver(shop: Shop, body: str, signature: str | None = None) -> tuple[
     return status, reply.get("status", "")
 
 
-async def test_only_a_fresh_paid_event_of_ours_is_credited_and_only_once(shop: Shop, ann):
-    body = event(ann)
+async def test_only_a_fresh_paid_event_of_ours_is_credited_and_only_once(
+    shop: Shop, ann, monkeypatch, caplog
+):
+    body, verify = event(ann), WebhookSignature.verify_header
+    monkeypatch.setattr(stripe_webhook, "_rejections", RateLimit(1))
+    # Older releases of stripe format the payload into a string, without decoding it.
+    monkeypatch.setattr(WebhookSignature, "verify_header", lambda x, *rest: verify(f"{x}", *rest))
     for signature in (
         *("", "t=1", "t=x,v1=é", "t=1,v1=\udcff"),
         *(signed(body, ""), signed(body, "whsec_other"), signed(body + " ")),
@@ -81,6 +89,7 @@ async def test_only_a_fresh_paid_event_of_ours_is_credited_and_only_once(shop: S
     ):
         assert await deliver(shop, body, signature) == (400, "")
     assert (await receive(shop.top_ups, shop.settings, b"\xff", signed(body)))[0] == 400
+    assert caplog.text.count("Check TALLYSTICK_STRIPE_WEBHOOK_SECRET") == 1
     for malformed in ("[", "{}", event(ann, amount_total=20.5), event(ann, id="\0")):
         assert await deliver(shop, malformed) == (400, "")
     for changes in (
@@ -125,10 +134,12 @@ async def test_a_paid_event_that_cannot_be_credited_waits_for_the_seller(shop: S
     for reference in (None, "ab" * 16):  # a late delivery does not undo that
         assert (await deliver(shop, event(ann, id="cs_0", client_reference_id=reference)))[0] == 200
     assert [x.status for x in await shop.top_ups.credits(ann, limit=5)] == ["credited"]
+    await shop.top_ups.cancel("stripe", "cs_1")
+    assert await deliver(shop, event(ann, id="cs_1")) == (200, "failed")
     assert await shop.balance(ann) == USD
 
 
-async def test_amounts_follow_the_currency_and_an_empty_float_is_retried(shop: Shop, ann):
+async def test_amounts_follow_the_currency_and_an_empty_float_is_retried(shop: Shop, ann, caplog):
     for currency, total, amount in (("jpy", 10, 10 * USD), ("kwd", 1_050, 1_050_000_000)):
         sell(shop, currency=currency, live_mode=False)
         body = event(
@@ -136,8 +147,11 @@ async def test_amounts_follow_the_currency_and_an_empty_float_is_retried(shop: S
         )
         assert await deliver(shop, body) == (200, "credited")
         assert (await shop.top_ups.credits(limit=1))[0].amount == amount
+    require_stripe_secret(shop.settings)
     sell(shop)
-    body = event(ann, amount_total=10_000)
+    require_stripe_secret(shop.settings)
+    assert caplog.text.count("test card buys real credit") == 1
+    body = event(ann, amount_total=11_900, total_details={"amount_tax": 1_900})
     assert await deliver(shop, body) == (503, "")
     await shop.fill(FLOAT)
     assert await deliver(shop, body) == (200, "credited")
@@ -180,6 +194,8 @@ async def test_the_admin_api_credits_lists_and_makes_codes_and_links(shop: Shop,
             *("pending", "failed", "credited")
         ]
         assert len((await call("credits?account=ann"))["data"]) == 2
+        await shop.top_ups.cancel("alipay", "3")
+        assert await call("credits", paid | {"payment_id": "3"}) == (409, "credit_cancelled")
         batch = {"amount": "1", "count": 2, "batch_id": "b"}
         await shop.top_ups.redeem((await call("codes", batch))["codes"][1], ann)
         assert await call("codes", batch) == (409, "name_taken")
@@ -188,6 +204,8 @@ async def test_the_admin_api_credits_lists_and_makes_codes_and_links(shop: Shop,
         assert Logins(shop.database).redeem_link(secret) == Login(Role.SELLER)
         assert await call("links", {"role": "customer"}) == (400, "invalid_value")
         assert await call("links", {"role": "provider", "provider": "x"}) == (404, "not_found")
+        (shop.settings.directory / "float.key").unlink()
+        assert await call("credits", paid) == (503, "no_float")
     assert await shop.balance(ann) == 13_500_000_000
 
 

@@ -28,6 +28,9 @@ _T = TypeVar("_T")
 _PAGE: Final = 5_000
 _COLUMNS: Final = "time source payment_id account amount unit status sequence note failure"
 _Amount = Annotated[list[str], typer.Argument(help="Amount with its unit, such as 12.50 USD.")]
+_Id = Annotated[str, typer.Option("--id", help="The payment's id at its source.")]
+_Source = Annotated[str, typer.Option(help="Who took the payment, such as alipay.")]
+_Verify = Annotated[bool, typer.Option("--verify", help="Also pay what a ledger restore lost.")]
 _Note = Annotated[str, typer.Option(help="A note for your own records.")]
 
 app = typer.Typer(no_args_is_help=True)
@@ -55,12 +58,15 @@ def _with_unit(*words: str) -> str:
 def init(
     options: Options,
     daily: Annotated[str, typer.Option(help="Its limit per UTC day, such as '500 USD'.")],
+    new_key: Annotated[bool, typer.Option("--new-key", help="Replace the float's key.")] = False,
     directory: Directory = DIRECTORY,
 ) -> None:
     """Open the float. Requires the OWNER key (-k) of a principal that owns nothing else."""
     keys_in(directory)
     settings, file = Settings.load(directory), directory / FILE_NAME
-    if settings.top_up or is_replica(directory):
+    if new_key and not settings.top_up:
+        raise ConfigurationError(f"{directory} has no float.", advice="Omit --new-key.")
+    if (settings.top_up and not new_key) or is_replica(directory):
         raise ConfigurationError(f"{directory} already has a float, or is a replica.")
     with options.session(sends=True) as opened:
         client, book, unit = opened.client, opened.book, settings.unit
@@ -72,7 +78,17 @@ def init(
                 "The float's key could spend all the money of the seller or the issuer.",
                 advice="Register a principal for the float alone, and pass its key with -k.",
             )
-        top_up = open_float(client, directory, owner=client.signer, unit=unit, daily_limit=limit)
+        top_up = open_float(
+            client,
+            directory,
+            owner=client.signer,
+            unit=unit,
+            daily_limit=limit,
+            existing=settings.top_up,
+        )
+        if new_key:
+            options.report({"account": top_up.account}, "Replaced the key. Restart the gateway.")
+            return
         section = toml_section("top_up", {"account": top_up.account, "key": str(top_up.key)})
         text = "\n".join([read_text(file).rstrip("\n"), *section, ""])
         write_text(file, text)
@@ -90,8 +106,8 @@ def init(
 def credit(
     customer: Annotated[str, typer.Argument(help="A customer's name, or an account's name or id.")],
     amount: _Amount,
-    payment_id: Annotated[str, typer.Option("--id", help="The payment's id at its source.")],
-    source: Annotated[str, typer.Option(help="Who took the payment, such as alipay.")] = "bank",
+    payment_id: _Id,
+    source: _Source = "bank",
     note: _Note = "",
     directory: Directory = DIRECTORY,
     as_json: JsonOption = False,
@@ -148,19 +164,36 @@ def revoke(
     directory: Directory = DIRECTORY,
     as_json: JsonOption = False,
 ) -> None:
-    """Revoke the unused codes of a batch."""
+    """Revoke the unused codes of a batch, and cancel its pending ones."""
     _run(directory, lambda top_ups: top_ups.revoke_batch(batch))
     Report({"batch_id": batch}, f"Revoked the unused codes of {batch}.").print(as_json=as_json)
 
 
 @app.command()
-def retry(directory: Directory = DIRECTORY, as_json: JsonOption = False) -> None:
+def cancel(
+    payment_id: _Id,
+    source: _Source = "bank",
+    directory: Directory = DIRECTORY,
+    as_json: JsonOption = False,
+) -> None:
+    """Cancel a pending or failed payment. Its --source and --id can never be credited."""
+    _run(directory, lambda top_ups: top_ups.cancel(source, payment_id))
+    data = {"source": source, "payment_id": payment_id, "status": "cancelled"}
+    Report(data, f"Cancelled the payment {payment_id} from {source}.").print(as_json=as_json)
+
+
+@app.command()
+def retry(
+    verify: _Verify = False, directory: Directory = DIRECTORY, as_json: JsonOption = False
+) -> None:
     """Complete pending payments now. A running console does this by itself."""
 
     async def work(top_ups: TopUps) -> Report:
+        lost = {"lost": await top_ups.verify()} if verify else {}
         done, left = await top_ups.retry_pending(), (await top_ups.float_status()).pending_count
         summary = f"Credited {counted(done, 'payment')}; {left:,} still pending."
-        return Report({"credited": done, "pending": left}, summary)
+        facts = [(name, f"{count:,}") for name, count in lost.items()]
+        return Report({"credited": done, "pending": left} | lost, summary, facts)
 
     _run(directory, work).print(as_json=as_json)
 

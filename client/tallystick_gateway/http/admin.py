@@ -26,6 +26,7 @@ from tallystick_gateway.api_keys import Restrictions, hash_of
 from tallystick_gateway.errors import (
     ApiError,
     ConfigurationError,
+    CreditCancelled,
     CreditConflict,
     CreditFailed,
     CreditPending,
@@ -222,7 +223,10 @@ class AdminApi:
 
     @property
     def _top_ups(self) -> TopUps:
-        return TopUps(self._service.holds.client, self._keys.database, self._service.settings)
+        try:
+            return TopUps(self._service.holds.client, self._keys.database, self._service.settings)
+        except TallystickError as error:  # after a 400, a backend would drop a paid payment
+            raise ApiError(503, "no_float", error.message, headers={"retry-after": "30"}) from None
 
     async def _account(self, customer: str) -> AccountId:
         account = await asyncio.to_thread(account_of, self._keys.database, customer)
@@ -285,6 +289,7 @@ def _api_error(error: TallystickError) -> ApiError:
         return ApiError(503, error.code.lower(), error.message, headers={"retry-after": "30"})
     for kind, status, code in (
         (CreditConflict, 409, "credit_conflict"),
+        (CreditCancelled, 409, "credit_cancelled"),
         (CreditFailed, 400, "credit_failed"),
         (NotFound, 404, "not_found"),
         (NameTaken, 409, "name_taken"),

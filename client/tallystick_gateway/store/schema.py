@@ -122,6 +122,7 @@ CREDITS: Final = Table(
     Column("sequence", BigInteger, nullable=False, index=True),
     Column("failure", Text, nullable=False),
     Column("envelope", LargeBinary, nullable=False),
+    Column("float_account", Text, nullable=False, server_default=""),
 )
 # A cache of the float's history on the ledger, by idempotency key.
 FLOAT_TRANSFERS: Final = Table(

@@ -1,6 +1,5 @@
 """Credits customers for payments made outside the ledger: see docs/guides/top-up.md."""
 
-from tallystick_gateway.settings import require_stripe_secret
 from tallystick_gateway.top_up.codes import CODE_SOURCE, MAX_CODES, CodeBatch, new_batch_id
 from tallystick_gateway.top_up.float_account import open_float
 from tallystick_gateway.top_up.payments import Credit
@@ -16,5 +15,4 @@ __all__ = [
     "new_batch_id",
     "open_float",
     "payment_url",
-    "require_stripe_secret",
 ]

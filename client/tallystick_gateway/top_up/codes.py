@@ -109,6 +109,13 @@ class Codes:
             for x in rows
         ]
 
+    def is_revoked(self, payment_id: str) -> bool:
+        query = select(CODE_BATCHES.c.is_revoked).where(
+            CODES.c.hash == payment_id, CODES.c.batch == CODE_BATCHES.c.id
+        )
+        with self._database.connect() as connection:
+            return bool(connection.scalar(query))
+
     def revoke(self, batch_id: str) -> None:
         require_id("batch id", batch_id)
         update = CODE_BATCHES.update().where(CODE_BATCHES.c.id == batch_id)

@@ -12,6 +12,8 @@ from typing import Final, Self
 from sqlalchemy import ColumnElement, RowMapping, select
 
 from tallystick import AccountId, InvalidArgument
+from tallystick.building.references import reference_number
+from tallystick_gateway.errors import NotFound
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.schema import CREDITS
 
@@ -19,7 +21,8 @@ NO_ACCOUNT: Final = AccountId(bytes(16))
 NS_PER_S: Final = 1_000_000_000
 MAX_NOTE_CHARACTERS: Final = 200
 MAX_ID_CHARACTERS: Final = 255  # as Stripe's
-_IS_PENDING: Final = CREDITS.c.sequence == 0, CREDITS.c.failure == ""
+CANCELLED: Final = "the seller has cancelled it"  # the `failure` of a cancelled payment
+_IS_OPEN: Final = CREDITS.c.sequence == 0, CREDITS.c.failure != CANCELLED
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,7 +37,8 @@ class Credit:
         created_at_ns: When it was first recorded. Also the cursor of `TopUps.credits`.
         sequence: The transfer's sequence number; 0 while it is pending, or if it has failed.
         note: For the seller.
-        failure: Why it cannot be credited as it is. The seller must credit it to another account.
+        failure: Why it cannot be credited as it is. The seller must assign or cancel it.
+        float_account: The id of the float that has paid it, or for which its envelope is signed.
         is_new: Whether the call that returned it recorded it.
     """
 
@@ -46,6 +50,7 @@ class Credit:
     sequence: int = 0
     note: str = ""
     failure: str = ""
+    float_account: str = ""
     is_new: bool = False
 
     @classmethod
@@ -55,7 +60,7 @@ class Credit:
             row["payment_id"],
             AccountId(bytes.fromhex(row["account"])),
             int(row["amount"]),
-            *(row[name] for name in ("created_at_ns", "sequence", "note", "failure")),
+            *(row[x] for x in ("created_at_ns", "sequence", "note", "failure", "float_account")),
         )
 
     @property
@@ -64,12 +69,18 @@ class Credit:
 
     @property
     def status(self) -> str:
+        if self.failure == CANCELLED:
+            return "cancelled"
         return "credited" if self.sequence else "failed" if self.failure else "pending"
 
     @property
-    def idempotency_key(self) -> str:
-        """The transfer's. It must never change: the ledger's history is searched for it."""
-        return f"top-up:{self.source}:{self.payment_id}"
+    def name(self) -> str:
+        return f"Payment {self.payment_id} from {self.source}"
+
+    @property
+    def key(self) -> int:
+        """The transfer's idempotency key. It must never change: the history is searched for it."""
+        return reference_number(f"top-up:{self.source}:{self.payment_id}")
 
 
 class Payments:
@@ -86,7 +97,7 @@ class Payments:
         failure: str = "",
     ) -> bool:
         """Records a payment unless it is known, and returns whether it did. A payment without a
-        `failure` replaces the account and amount of one that has failed.
+        `failure` replaces the account and amount of one that has failed and is not cancelled.
         """
         if not re.fullmatch("[a-z0-9][a-z0-9._-]{0,31}", source):
             raise InvalidArgument(
@@ -106,21 +117,25 @@ class Payments:
             insert = insert.on_conflict_do_update(
                 index_elements=list(CREDITS.primary_key),
                 set_=values | ({"note": note} if note else {}),
-                where=CREDITS.c.failure != "",
+                where=CREDITS.c.failure.not_in(("", CANCELLED)),
             )
         with self._database.connect() as connection:
             return connection.execute(insert.returning(CREDITS.c.source)).first() is not None
 
     def get(self, source: str, payment_id: str) -> tuple[Credit, bytes]:
-        """Returns a recorded payment, and its latest envelope or b""."""
-        (row,) = self._rows(CREDITS.c.source == source, CREDITS.c.payment_id == payment_id)
-        return Credit.of(row), row["envelope"]
+        """Returns a payment, and its latest envelope or b"". Raises NotFound."""
+        require_id("source", source)
+        require_id("payment id", payment_id)
+        for row in self._rows(CREDITS.c.source == source, CREDITS.c.payment_id == payment_id):
+            return Credit.of(row), row["envelope"]
+        raise NotFound(f"Payment {payment_id} from {source} not found.")
 
     def swap(self, seen: Credit, seen_envelope: bytes, **values: object) -> bool:
-        """Updates a pending payment unless it has changed. Returns whether it did."""
+        """Updates an unpaid payment unless it has changed. Returns whether it did."""
         update = CREDITS.update().where(
             *_same_id(seen),
-            *_IS_PENDING,
+            *_IS_OPEN,
+            CREDITS.c.failure == seen.failure,
             CREDITS.c.account == seen.account.hex(),
             CREDITS.c.amount == str(seen.amount),
             CREDITS.c.envelope == seen_envelope,
@@ -135,22 +150,32 @@ class Payments:
             amount=str(transferred.amount),
             sequence=transferred.sequence,
             failure="",
-            envelope=b"",
+            float_account=transferred.float_account,
         )
         with self._database.connect() as connection:
             connection.execute(update.where(*_same_id(transferred), CREDITS.c.sequence == 0))
 
+    def paid_by(self, float_account: str) -> list[Credit]:
+        rows = self._rows(CREDITS.c.float_account == float_account, CREDITS.c.sequence != 0)
+        return [*map(Credit.of, rows)]
+
+    def reopen(self, lost: Credit) -> None:
+        """Makes a credited payment pending. It keeps its envelope, which may still be valid."""
+        update = CREDITS.update().where(*_same_id(lost), CREDITS.c.sequence == lost.sequence)
+        with self._database.connect() as connection:
+            connection.execute(update.values(sequence=0))
+
     def page(
         self, account: AccountId | None, limit: int, before: int | None, *, only_open: bool
     ) -> list[Credit]:
-        where = [CREDITS.c.sequence == 0] if only_open else []
+        where = [*_IS_OPEN] if only_open else []
         where += [] if account is None else [CREDITS.c.account == account.hex()]
         where += [] if before is None else [CREDITS.c.created_at_ns < before]
         return [*map(Credit.of, self._rows(*where, limit=limit))]
 
     def open(self) -> list[Credit]:
         """Returns the pending and the failed payments, oldest first."""
-        return [*map(Credit.of, reversed(self._rows(CREDITS.c.sequence == 0)))]
+        return [*map(Credit.of, reversed(self._rows(*_IS_OPEN)))]
 
     def _rows(self, *where: ColumnElement[bool], limit: int | None = None) -> list[RowMapping]:
         query = select(CREDITS).where(*where).order_by(CREDITS.c.created_at_ns.desc())

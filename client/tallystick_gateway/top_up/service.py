@@ -8,6 +8,9 @@ The ledger forgets idempotency keys, so they are only a second line of defense. 
    it. So a payment has at most one envelope in flight, however slow a process is.
 3. No envelope is signed for a payment that is in the float's history. That covers a database that
    was restored from an old backup.
+4. Nor is one signed for a payment of another float, whose history this key cannot read.
+
+Cancelling takes the place of signing, under the same conditions.
 """
 
 import asyncio
@@ -21,7 +24,9 @@ from urllib.parse import parse_qsl, urlencode, urlsplit
 from sqlalchemy import select
 
 from tallystick import (
+    AccountFlags,
     AccountId,
+    AccountRow,
     AsyncClient,
     Code,
     FundsHeld,
@@ -36,12 +41,14 @@ from tallystick import (
     TallystickError,
     Transfer,
 )
-from tallystick.building.references import reference_number
 from tallystick.profile import load_signer
 from tallystick.texts.amounts import parse_amount
+from tallystick.texts.timestamps import format_instant
 from tallystick_gateway.errors import (
+    CodeExpired,
     CodeUsed,
     ConfigurationError,
+    CreditCancelled,
     CreditConflict,
     CreditFailed,
     CreditPending,
@@ -53,7 +60,13 @@ from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.schema import CUSTOMERS
 from tallystick_gateway.top_up.codes import CODE_SOURCE, CodeBatch, Codes, new_batch_id
 from tallystick_gateway.top_up.float_account import FloatHistory
-from tallystick_gateway.top_up.payments import NO_ACCOUNT, Credit, Payments, require_amount
+from tallystick_gateway.top_up.payments import (
+    CANCELLED,
+    NO_ACCOUNT,
+    Credit,
+    Payments,
+    require_amount,
+)
 
 CREDIT_TIMEOUT_S: Final = 15  # a browser or Stripe is waiting; the payment then stays pending
 MAX_ATTEMPTS: Final = 8  # one is repeated only if another process has changed the row
@@ -61,6 +74,8 @@ _NOBODYS: Final = AccountId(b"\xff" * 16)
 _BAD_ACCOUNT: Final = {
     Code.CREDIT_NOT_FOUND: "the account does not exist",
     Code.ACCOUNT_CLOSED: "the account is closed",
+    Code.ACCOUNT_FROZEN: "the account is frozen",
+    Code.NOT_A_MEMBER: "the account is not a netting member",
     Code.UNIT_MISMATCH: "the account has another unit",
     Code.ISSUANCE_ACCOUNT: "the account is the unit's issuance account",
     Code.GRANT_ACCOUNT: "the account belongs to a grant",
@@ -116,7 +131,8 @@ class TopUps:
             CreditPending: The payment is recorded, and `retry_pending` will complete it. The
                 subclass `FloatExhausted` means that the float cannot pay it now.
             CreditConflict: The payment is recorded with another account or amount.
-            CreditFailed: The account cannot receive it. It may be credited to another one.
+            CreditFailed: The account cannot receive it. It may be credited to another one, unless
+                the error is the subclass `CreditCancelled`.
         """
         require_amount(amount)
         if len(account) != len(NO_ACCOUNT) or account in {NO_ACCOUNT, self._float}:
@@ -149,6 +165,31 @@ class TopUps:
                     break  # the ledger is unreachable, for the others too
         return count
 
+    async def cancel(self, source: str, payment_id: str) -> None:
+        """Cancels a pending or failed payment permanently. It is safe to repeat.
+
+        Raises:
+            NotFound: It is not recorded.
+            CreditConflict: It has been credited.
+            CreditPending: It is not cancelled, because its transfer may still be committed.
+        """
+        credit, _ = await asyncio.to_thread(self._payments.get, source, payment_id)
+        with suppress(CreditCancelled):
+            await self._complete(credit, cancels=True)
+            advice = "Only the customer can transfer it back."
+            raise CreditConflict(f"{credit.name} is already credited.", advice=advice)
+
+    async def verify(self) -> int:
+        """Makes this float's credited payments pending again if the ledger does not have them, as
+        after its restore from a backup. Returns their number.
+        """
+        paid = await asyncio.to_thread(self._payments.paid_by, self._float.hex())
+        history = await self._history.reload()  # second, so that it is at least as recent
+        lost = [x for x in paid if (f"{x.key:x}", x.sequence) not in history]
+        for credit in lost:
+            await asyncio.to_thread(self._payments.reopen, credit)
+        return len(lost)
+
     async def redeem(self, code: str, account: AccountId) -> Credit:
         """Credits a redemption code. The same account may repeat this.
 
@@ -161,6 +202,8 @@ class TopUps:
             return await self.credit(CODE_SOURCE, payment_id, account, amount, note)
         except CreditConflict:
             raise CodeUsed("This code has already been redeemed.") from None
+        except CreditCancelled:
+            raise CodeExpired("This code was revoked.") from None
 
     async def create_codes(
         self,
@@ -186,8 +229,17 @@ class TopUps:
         return await asyncio.to_thread(self._codes.batches, limit)
 
     async def revoke_batch(self, batch_id: str) -> None:
-        """Revokes a batch's unused codes. Raises NotFound if it does not exist."""
+        """Revokes a batch's unused codes, and cancels its pending ones, now or at their next retry.
+
+        Raises:
+            NotFound: It does not exist.
+        """
         await asyncio.to_thread(self._codes.revoke, batch_id)
+        with suppress(CreditPending):
+            for credit in await asyncio.to_thread(self._payments.open):
+                if await self._is_revoked(credit):
+                    with suppress(CreditConflict):
+                        await self.cancel(credit.source, credit.payment_id)
 
     async def credits(
         self,
@@ -208,7 +260,8 @@ class TopUps:
         unpaid = await asyncio.to_thread(self._payments.open)
         pending = [each.amount for each in unpaid if not each.failure]
         failed_count = len(unpaid) - len(pending)
-        return FloatStatus(*await self._funds(), len(pending), sum(pending), failed_count)
+        funds = await self._funds(await self._float_row())
+        return FloatStatus(*funds, len(pending), sum(pending), failed_count)
 
     def read_amount(self, text: str) -> int:
         """Returns an amount such as `12.50` or `12.50 USD` in minor units of the gateway's unit.
@@ -237,10 +290,22 @@ class TopUps:
             "failure": credit.failure or None,
         }
 
-    async def _funds(self) -> tuple[int, int | None]:
+    async def _is_revoked(self, credit: Credit) -> bool:
+        is_code = credit.source == CODE_SOURCE
+        return is_code and await asyncio.to_thread(self._codes.is_revoked, credit.payment_id)
+
+    async def _float_row(self) -> AccountRow:
         row = await self._client.accounts.get(self._float, signer=self._signer)
         if row is None:
             raise ConfigurationError("top_up.key does not belong to the owner of top_up.account.")
+        return row
+
+    async def _usable_float(self, credit: Credit) -> AccountRow:
+        if (row := await self._float_row()).is_frozen or row.flags & AccountFlags.CLOSED:
+            raise CreditPending(f"{credit.name} is pending: the float is closed or frozen.")
+        return row
+
+    async def _funds(self, row: AccountRow) -> tuple[int, int | None]:
         now_ns, own = self._client.now_ns(), (self._signer.public_key, self._float)
         remaining = [
             max(0, x.amount - x.used_at(now_ns))
@@ -251,25 +316,28 @@ class TopUps:
         ]
         return row.available, min(remaining, default=None)
 
-    async def _complete(self, wanted: Credit) -> Credit:
+    async def _complete(self, wanted: Credit, *, cancels: bool = False) -> Credit:
         """Returns a recorded payment once its transfer is committed."""
-        name = f"Payment {wanted.payment_id} from {wanted.source}"
+        name = wanted.name
         try:
             async with asyncio.timeout(CREDIT_TIMEOUT_S):
                 for _ in range(MAX_ATTEMPTS):
                     credit, envelope = await asyncio.to_thread(
                         self._payments.get, wanted.source, wanted.payment_id
                     )
+                    if credit.failure == CANCELLED:
+                        raise CreditCancelled(f"{name} was cancelled.")
                     if (credit.account, credit.amount) != (wanted.account, wanted.amount):
                         amount = self._client.write_amount(credit.amount, self._unit)
                         raise CreditConflict(
                             f"{name} is already recorded: {amount} to {credit.account.hex()}."
                         )
-                    if credit.failure:
+                    if credit.failure and not cancels:
                         raise CreditFailed(f"{name} cannot be credited: {credit.failure}.")
                     if credit.sequence:
                         return credit
-                    await self._attempt(credit, envelope)
+                    is_revoked = await self._is_revoked(credit)
+                    await self._attempt(credit, envelope, cancels=cancels or is_revoked)
         except (CreditPending, CreditConflict, CreditFailed):
             raise
         except (InsufficientFunds, FundsHeld, LimitExceeded) as error:
@@ -280,28 +348,46 @@ class TopUps:
             raise CreditPending(f"{name} is pending: the ledger did not respond.") from error
         raise CreditPending(f"{name} is pending: other requests are working on it.")
 
-    async def _attempt(self, credit: Credit, envelope: bytes) -> None:
-        """Completes a pending payment or marks it as failed, unless another process changes it."""
-        if envelope and (receipt := await self._outcome(envelope)) and receipt.ok:
-            return await self._save(replace(credit, sequence=receipt.sequence))
-        if found := await self._history.find(credit):
-            return await self._save(found)
-        if envelope:  # so that retries do not fill the ledger with refused transfers
-            available, remaining = await self._funds()
+    async def _attempt(self, credit: Credit, envelope: bytes, *, cancels: bool) -> None:
+        """Completes, fails or cancels a payment, unless another process changes it."""
+        if credit.float_account not in {"", self._float.hex()}:
+            raise CreditPending(
+                f"{credit.name} may have been paid by the former float {credit.float_account}.",
+                advice="Retry or cancel it with that float's account and key in [top_up].",
+            )
+        if envelope and (receipt := await self._outcome(envelope, cancels=cancels)) and receipt.ok:
+            await self._save(replace(credit, sequence=receipt.sequence))
+        elif found := await self._history.find(credit):
+            await self._save(found)
+        elif cancels:
+            await asyncio.to_thread(self._payments.swap, credit, envelope, failure=CANCELLED)
+        else:
+            await self._pay(credit, envelope)
+
+    async def _pay(self, credit: Credit, old_envelope: bytes) -> None:
+        row, own = await self._usable_float(credit), self._float.hex()
+        if old_envelope:  # so that retries do not fill the ledger with refused transfers
+            available, remaining = await self._funds(row)
             if credit.amount > min(available, available if remaining is None else remaining):
                 raise _exhausted(is_empty=credit.amount > available)
-        draft, key = self._client.draft(self._signer), reference_number(credit.idempotency_key)
-        draft.add(Transfer(self._float, credit.account, credit.amount, key, unique=True))
-        new = draft.seal()
-        if await asyncio.to_thread(self._payments.swap, credit, envelope, envelope=new.envelope):
-            receipt = await self._client.submit(new, signer=self._signer)
-            if failure := _BAD_ACCOUNT.get(receipt[0].code):
-                await asyncio.to_thread(self._payments.swap, credit, new.envelope, failure=failure)
-            else:
-                await self._save(replace(credit, sequence=receipt.require_ok().sequence))
-        return None
+        draft, swap = self._client.draft(self._signer), self._payments.swap
+        draft.add(Transfer(row.account, credit.account, credit.amount, credit.key, unique=True))
+        new = draft.seal().envelope
+        if not await asyncio.to_thread(swap, credit, old_envelope, envelope=new, float_account=own):
+            return
+        receipt = await self._client.submit(new, signer=self._signer)
+        if failure := _BAD_ACCOUNT.get(code := receipt[0].code):
+            row = await self._usable_float(credit)  # the code does not say which account it means
+            if code is Code.NOT_A_MEMBER and not row.available:  # only a member has funds
+                raise _exhausted(is_empty=True)
+            await asyncio.to_thread(
+                swap, credit, new, failure=failure, envelope=b"", float_account=""
+            )
+        else:
+            sequence = receipt.require_ok().sequence
+            await self._save(replace(credit, sequence=sequence, float_account=own))
 
-    async def _outcome(self, envelope: bytes) -> Receipt | None:
+    async def _outcome(self, envelope: bytes, *, cancels: bool) -> Receipt | None:
         """Returns the receipt of a stored envelope, or None if it can never be executed."""
         stored = Stored.from_bytes(envelope, self._signer.principal)
         info = await self._client.resolve(stored, signer=self._signer)
@@ -311,6 +397,11 @@ class TopUps:
                 await self._client.payments.transfer(_NOBODYS, self._float, 1, signer=self._signer)
             info = await self._client.resolve(stored, signer=self._signer)
         if info.presence is Presence.NOT_YET:
+            if cancels:
+                raise CreditPending(
+                    "The payment cannot be cancelled while its transfer may still be committed.",
+                    advice=f"Try again after {format_instant(stored.valid_until_ns)} UTC.",
+                )
             return await self._client.submit(stored, signer=self._signer)
         return info.receipt
 
