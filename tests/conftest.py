@@ -18,6 +18,7 @@ folder, so it finds the others already compiled.
 
 import gc
 import os
+import re
 import signal
 from collections.abc import Generator
 from functools import cache
@@ -34,6 +35,9 @@ from xdist.scheduler import LoadScopeScheduling
 from tallystick_cluster import layout
 
 ROOT: Final = Path(__file__).resolve().parent.parent
+_SLOW: Final = ("thorough", "install", "faults", "real", "operations", "browser")
+_QUICK: Final = f"not ({' or '.join(_SLOW)})"  # as in pyproject.toml
+_ALL_SLOW: Final = re.compile(rf"^pytestmark = .*mark\.({'|'.join(_SLOW)})\b", re.MULTILINE)
 
 settings.register_profile(
     "repeatable",
@@ -132,27 +136,8 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
     if collection_path == ROOT / "tests/external" and not os.environ.get("EXTERNAL_DATA"):
         return True
     marker = config.option.markexpr
-    if marker not in {"thorough", "install", "faults", "real"} or collection_path.suffix != ".py":
+    if collection_path.suffix != ".py" or marker not in {*_SLOW, _QUICK}:
         return None
-    is_without = f"mark.{marker}" not in collection_path.read_text(encoding="utf-8")
-    return True if is_without else None
-
-
-def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Deselects the other parts, and runs cluster tests first because they take longest."""
-    part = config.getoption("--part")
-    if part is not None:
-        left_out = {
-            item
-            for item in items
-            if item.get_closest_marker("thorough") and parts.part_of(item.nodeid) != part
-        }
-        config.hook.pytest_deselected(items=list(left_out))
-        items[:] = [item for item in items if item not in left_out]
-    items.sort(key=lambda item: _turn(item.nodeid.partition("::")[0]))
-
-
-def pytest_collection_finish() -> None:
-    """Excludes all existing objects from garbage collection, since they stay alive anyway."""
-    gc.collect()
-    gc.freeze()
+    text = collection_path.read_text(encoding="utf-8")
+    is_left_out = _ALL_SLOW.search(text) if marker == _QUICK else f"mark.{marker}" not in text
+    return True if is_left_out else None

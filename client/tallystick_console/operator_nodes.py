@@ -1,13 +1,24 @@
 """The state of the ledger's nodes, as far as a client's key may read it."""
 
+import urllib.request
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from http.client import HTTPException
+from typing import Final
+
+from prometheus_client.parser import text_string_to_metric_families
 
 from tallystick import Client
 from tallystick.cli.support.cluster_health import ClusterHealth, Probe, probe_all
 from tallystick.errors import ConfigurationError, TallystickError
 from tallystick.resources.proposals import Order
 from tallystick_console import limits
+
+_GAUGES: Final = {
+    f"tallystick_{name}"
+    for name in ("disk_free_bytes", "disk_low", "certificate_seconds_left", "ca_seconds_left")
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,3 +59,21 @@ def read_nodes(client: Client) -> Nodes:
         with suppress(TallystickError):
             proposals = client.orders(deadline_s=limits.LEDGER_DEADLINE_S)
     return Nodes(probes, health, tuple(health.problems(limits.MAX_BACKUP_AGE_S)), proposals)
+
+
+def read_gauges(addresses: Sequence[str]) -> dict[str, dict[str, int]]:
+    """Returns each node's gauges without their prefix; none if it does not respond.
+
+    Disks and certificates need an OPERATE or AUDIT key over gRPC, but no key over Prometheus.
+    """
+    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+    found: dict[str, dict[str, int]] = {address: {} for address in addresses}
+    for address in addresses:
+        with (
+            suppress(OSError, ValueError, OverflowError, HTTPException),
+            opener.open(f"http://{address}/metrics", timeout=limits.LEDGER_DEADLINE_S) as page,
+        ):
+            families = text_string_to_metric_families(page.read().decode())
+            samples = [x for each in families if each.name in _GAUGES for x in each.samples]
+            found[address] = {x.name.removeprefix("tallystick_"): int(x.value) for x in samples}
+    return found

@@ -8,7 +8,7 @@ from starlette.responses import Response
 from tallystick import Client
 from tallystick_console import limits
 from tallystick_console.console import Console
-from tallystick_console.operator_nodes import Nodes, read_nodes
+from tallystick_console.operator_nodes import Nodes, read_gauges, read_nodes
 from tallystick_console.refreshed import Refreshed
 from tallystick_console.web.site import Pages, Visit
 from tallystick_console.web.text import translatable
@@ -21,10 +21,12 @@ PAGES: Final = Pages[Console]()
 @PAGES.get("/health", Role.OPERATOR, menu=translatable("Health"))
 def health(console: Console, visit: Visit) -> Response:
     reading, database = _nodes(console.ledger).get(), console.database
+    addresses = console.settings.console.node_metrics if console.settings.console else ()
     upstreams = sorted(read_upstreams(database), key=lambda x: x.is_up and not x.is_unhealthy)
     page = visit.render(
         "operator",
         reading=reading,
+        gauges=_gauges(addresses).get().value if addresses else {},
         upstreams=upstreams,
         workers=read_workers(database),
         uncharged=read_uncharged(database),
@@ -36,3 +38,8 @@ def health(console: Console, visit: Visit) -> Response:
 @cache
 def _nodes(client: Client) -> Refreshed[Nodes]:
     return Refreshed(partial(read_nodes, client), limits.NODES_EVERY_S)
+
+
+@cache
+def _gauges(addresses: tuple[str, ...]) -> Refreshed[dict[str, dict[str, int]]]:
+    return Refreshed(partial(read_gauges, addresses), limits.NODES_EVERY_S)

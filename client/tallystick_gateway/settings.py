@@ -258,12 +258,14 @@ class Console(Section):
         title: The name at the top of each page.
         time_zone: The IANA zone that defines days and months on all pages.
         notice: A line of text at the top of each page.
+        node_metrics: The nodes' Prometheus addresses, for the operator's disks and certificates.
     """
 
     url: Annotated[str, AfterValidator(_origin)] | None = None
     title: str = Field(default="Tallystick", min_length=1, max_length=60)
     time_zone: Annotated[str, AfterValidator(_zone)] = "UTC"
     notice: str = Field(default="", max_length=300)
+    node_metrics: tuple[Address, ...] = ()
 
 
 class PaymentLink(Section):

@@ -34,7 +34,7 @@ def test_the_page_shows_what_is_down_and_what_was_not_charged(tmp_path):
         upstream = f"http://{free_addresses(1)[0]}/v1"  # where nothing listens
         sell(tmp_path, upstream)
         with (tmp_path / "gateway" / "gateway.toml").open("a") as file:
-            file.write("\n[console]\n")
+            file.write(f"\n[console]\nnode_metrics = {[x.metrics for x in layout.nodes]}\n")
         database = ApiKeys(tmp_path / "gateway").database
         call = live_status.Uncharged(86_400, "ab" * 16, "cd" * 16, 25 * 10**7, "<i>m", "too late")
         live_status._write_uncharged(database, {live_status._UNCHARGED + "1": astuple(call)})
@@ -47,9 +47,10 @@ def test_the_page_shows_what_is_down_and_what_was_not_charged(tmp_path):
                 text = wait_for(browser, "taking part 3 / 3", f"{upstream} Unreachable", "#0 Ready")
                 assert f"<i>m {call.hold} too late 0.25 USD" in text
                 assert "tallystick status --check" in text
-                assert "Free disk" not in text
+                assert wait_for(browser, "days left").count("days left") == 3
                 stop_nodes(layout, [3])
                 wait_for(browser, "taking part 2 / 3", "Node 3 does not take part")
+                wait_for(browser, f"{layout.nodes[2].metrics} Unreachable")
                 stop_nodes(layout)
                 wait_for(browser, "No node responds", "too late", upstream)
 

@@ -165,7 +165,7 @@ def dev(
             settings, demo = demo_gateway.settings_of(
                 there, servers, sold, listen, has_second=has_second
             )
-            settings = console.with_options(settings, pages)
+            settings = console.with_options(settings, pages, there)
             asyncio.run(demo_gateway.serve(settings, demo, ready))
     except (ClusterError, OSError) as error:
         advice = "" if isinstance(error, OSError) else f"See node.log in {where / 'node-1'}."

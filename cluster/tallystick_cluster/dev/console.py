@@ -19,6 +19,7 @@ from tallystick.marketplace import TREASURY
 from tallystick.texts.address_book import AccountEntry, load_book
 from tallystick.texts.text_files import read_text, write_text
 from tallystick_cluster.dev.directory import SHOP, UNIT, USD, DevMarket
+from tallystick_cluster.layout import ClusterLayout
 from tallystick_gateway import Settings
 from tallystick_gateway.api_keys import hash_of
 from tallystick_gateway.logins import CONSOLE_PATH, Login, Logins, Role, origin_of, staff_login
@@ -61,12 +62,16 @@ def set_up(place: DevMarket, client: Client, settings: Settings) -> Settings:
     return settings
 
 
-def with_options(settings: Settings, options: Console) -> Settings:
-    """Returns the settings with those of the console's fields that were passed to `options`."""
-    changed = (settings.console or options).model_copy(
-        update=options.model_dump(exclude_unset=True)
+def with_options(settings: Settings, options: Console, place: DevMarket) -> Settings:
+    """Returns the settings with the nodes' current addresses, and with those of the console's
+    fields that were passed to `options`.
+    """
+    nodes = ClusterLayout.open(place.directory).nodes
+    changes = {"node_metrics": tuple(each.metrics for each in nodes)}
+    changes |= options.model_dump(exclude_unset=True)
+    return settings.model_copy(
+        update={"console": (settings.console or options).model_copy(update=changes)}
     )
-    return settings.model_copy(update={"console": changed})
 
 
 def _open_float(place: DevMarket, client: Client) -> TopUp:
