@@ -1,8 +1,9 @@
 """The projection's tables of charges and their sums, and how a period is read from them.
 
-`charge` has a row for each record and counterparty. Five tables sum those rows:
+`charge` has a row for each record and counterparty. Six tables sum those rows:
 
     quarter            by quarter of an hour and model, for all customers together
+    hour               the same by hour
     customer_quarter   by quarter of an hour and every dimension, ordered by customer
     month              by month and every dimension
     customer_month     by month and customer, for all models and end users together
@@ -42,11 +43,13 @@ VALUES: Final = ", ".join(_VALUES)
 SUMS: Final = ", ".join(f"sum({each})" for each in _VALUES)
 _KEYS: Final = {
     "quarter": "account, start_ns, side, kind, model",
+    "hour": "account, start_ns, side, kind, model",
     "customer_quarter": "account, customer, start_ns, side, kind, counterparty, model, end_user",
     "month": "account, start_ns, side, kind, customer, counterparty, model, end_user",
     "customer_month": "account, start_ns, side, kind, customer, counterparty",
     "total": "account, start_ns, side, kind",
 }
+_STEPS_NS: Final = {"quarter": QUARTER_NS, "hour": _HOUR_NS, "customer_quarter": QUARTER_NS}
 MONTHLY: Final = ("month", "customer_month")
 PRIMARY_KEY: Final = "sqlite_autoindex_charge_1"  # SQLite's name for that of `charge`
 TABLES: Final = ("charge", "tagged", "sponsored", *_KEYS)
@@ -128,8 +131,7 @@ def meters_of(db: sqlite3.Connection, account: bytes) -> list[bytes]:
 
 def roll_up(db: sqlite3.Connection, account: bytes, from_ns: int) -> None:
     """Adds an account's rows of `charge` from `from_ns` on to the tables of sums."""
-    quarter = f"start_ns / {QUARTER_NS} * {QUARTER_NS}"
-    jobs = [(table, quarter, from_ns, LAST_NS) for table in ("quarter", "customer_quarter")]
+    jobs = [(table, f"start_ns / {ns} * {ns}", from_ns, LAST_NS) for table, ns in _STEPS_NS.items()]
     jobs.append(("total", "0", from_ns, LAST_NS))
     for start, end in _months(db, account, from_ns, LAST_NS):
         jobs += [(table, str(start), max(start, from_ns), end) for table in MONTHLY]
@@ -196,7 +198,7 @@ def cover(
     elif table in MONTHLY:
         spans = list(_months(db, account, from_ns, to_ns))
     else:
-        spans = [(from_ns + -from_ns % QUARTER_NS, to_ns - to_ns % QUARTER_NS)]
+        spans = [(from_ns + -from_ns % _STEPS_NS[table], to_ns - to_ns % _STEPS_NS[table])]
     for start, end in spans:
         if from_ns <= start < end <= to_ns:
             yield from cover(db, finer, account, from_ns, start)

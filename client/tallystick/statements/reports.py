@@ -375,7 +375,7 @@ def _tables(selection: Selection, by: Collection[Dimension]) -> list[str]:
     needed = {_column(each, selection) for each in (*by, *_filters(selection))}
     needed -= {"account", "day", "kind"}
     if needed <= {"model"}:
-        return ["quarter"] if needed else ["total", "quarter"]
+        return ["hour", "quarter"] if needed else ["total", "hour", "quarter"]
     monthly = "customer_month" if needed <= {"customer", "counterparty"} else "month"
     return [monthly] if selection.customers is None else [monthly, "customer_quarter"]
 
@@ -411,7 +411,7 @@ def _periods(
     while (next_ns := _sums.next_charge_ns(db, state.account, from_ns)) < to_ns:
         day = in_zone(next_ns, zone).date()
         end = max(start_of(day + timedelta(days=1), zone), next_ns + 1)
-        yield day, max(from_ns, next_ns - next_ns % _sums.QUARTER_NS), min(end, to_ns)
+        yield day, max(from_ns, start_of(day, zone)), min(end, to_ns)
         from_ns = end
 
 

@@ -42,7 +42,7 @@ from tallystick_ledger.ids import (
 from tallystick_ledger.limits import MAX_AMOUNT
 
 DAY_NS: Final = 86_400 * 1_000_000_000
-_SCHEMA_VERSION: Final = 7
+_SCHEMA_VERSION: Final = 8
 _MIGRATED_VERSION: Final = 4  # the schema of releases 0.2.0 and 0.3.0
 _MAX_INTEGER: Final = 2**63 - 1
 _BUSY_S: Final = 120  # long enough for another process to migrate a large file
