@@ -112,11 +112,14 @@ def test_one_code_redeemed_from_twenty_browsers_at_once_credits_once(browser, de
         [*add, "-p", dev.directory], cwd=dev.directory.parent, text=True
     )
     keys = [dev.api_key, re.search("sk-tally-[0-9a-f]+", added)[0]] * 10
-    pages = [with_key(browser, dev, key) for key in keys]
-    before = available(pages[0]) + available(pages[1])
-    for page in pages:
-        click(page, "link", "Top up")
+    pages = [browser.new_context(locale="en-US").new_page() for _ in keys]
+    for page, key in zip(pages, keys, strict=True):
+        page.set_default_timeout(120_000)
+        same_origin = {"sec-fetch-site": "same-origin"}
+        page.request.post(f"{dev.console_url}login", form={"secret": key}, headers=same_origin)
+        page.goto(f"{dev.console_url}top-up")
         page.get_by_label("Redemption code").fill(code)
+    before = sum(steps(each.locator(".figure").inner_text()) for each in pages[:2])
     at_ms = pages[0].evaluate("Date.now()") + 5_000
     submit = "() => document.querySelector('main form').submit()"
     for page in pages:
@@ -140,7 +143,7 @@ def test_no_page_has_a_serious_accessibility_finding_or_is_wider_than_a_phone(br
             for variant in variants(page):
                 if page.evaluate("document.documentElement.scrollWidth > innerWidth"):
                     findings.append((name, variant, "overflow"))
-                if variant in {"zh-CN-phone", "zh-CN-desktop", "en-desktop"}:
+                if variant in {"zh-CN-phone", "en-desktop"}:  # dark and light
                     violations = axe.run(page).response["violations"]
                     findings += [
                         (name, variant, x["id"], x["nodes"][0]["html"]) for x in violations

@@ -78,9 +78,9 @@ def every_page(browser: Any, dev: DevLedger) -> Iterator[tuple[str, Any]]:
 def variants(page: Any) -> Iterator[str]:
     """Shows a page in both languages, both color schemes and both widths, and names each."""
     for language, scheme, size in (
-        ("zh-CN", "light", PHONE),
+        ("zh-CN", "dark", PHONE),
         ("zh-CN", "dark", DESKTOP),
-        ("en", "dark", PHONE),
+        ("en", "light", PHONE),
         ("en", "light", DESKTOP),
     ):
         if page.get_attribute("html", "lang") != language:

@@ -5,11 +5,13 @@ import threading
 import time
 from contextlib import AsyncExitStack
 from dataclasses import dataclass, field
+from functools import cached_property
 from pathlib import Path
 
 import httpx
 import pytest
 from tests.console.browsing import Visitor
+from tests.gateway import postgresql
 from tests.gateway.conftest import HELLO
 from tests.gateway.hub import Hub
 from tests.gateway.processes import SHOP, ledger, whose
@@ -19,6 +21,8 @@ from tallystick.environment import MACHINE
 from tallystick_gateway import ApiKeys, Gateway, Payer, Restrictions, Settings, open_gateway
 from tallystick_gateway.logins import Logins, Role, staff_login
 from tallystick_gateway.settings import Console
+from tallystick_gateway.store.database import URL_VARIABLE
+from tallystick_gateway.store.encryption import SECRET_VARIABLE
 from tallystick_gateway.top_up import open_float
 
 COMMISSION = "2.5"
@@ -35,7 +39,7 @@ class Shop:
     owners: dict[str, Payer] = field(default_factory=dict)
     _addresses: int = 0
 
-    @property
+    @cached_property
     def keys(self) -> ApiKeys:
         return ApiKeys(self.settings.directory)
 
@@ -113,7 +117,9 @@ async def open_shop(stack: AsyncExitStack, home: Path) -> Shop:
 def shop(tmp_path_factory):
     home, loop = tmp_path_factory.mktemp("console") / "ledger", asyncio.new_event_loop()
     thread, stack = threading.Thread(target=loop.run_forever), AsyncExitStack()
-    with ledger(home, 1):
+    with postgresql.running() as server, pytest.MonkeyPatch.context() as patch, ledger(home, 1):
+        patch.setenv(URL_VARIABLE, server.create_database())  # the other console tests use SQLite
+        patch.setenv(SECRET_VARIABLE, "s" * 32)
         thread.start()
         try:
             yield asyncio.run_coroutine_threadsafe(open_shop(stack, home), loop).result()

@@ -1,8 +1,13 @@
 """The console through a real gateway and node: who may see and do what, and what the pages say."""
 
 import csv
+import html
 import io
+import os
 import re
+import subprocess
+import sys
+import tomllib
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
 
@@ -309,6 +314,36 @@ def test_a_refund_beyond_the_providers_limit_shows_the_command(shop):
     assert seller.post(f"/calls/{number}/answer", reject=1, opened=opened).status_code == 303
     assert "Rejected" in visitor.page(f"/calls/{number}")
     assert shop.balance("large") == 100_000 - cost
+
+
+def test_a_running_call_is_listed_only_for_its_own_key(shop, people):
+    model = shop.hub.labs["lab-a"].model
+    model.stops_at = 1
+    with ThreadPoolExecutor(1) as threads:
+        try:
+            running = threads.submit(shop.chat, people.keys["colleague"], provider="lab-a")
+            own = people.visitors["colleague"]
+            eventually(lambda: table(own.page("/account"), "Running calls"))
+            ((_, provider, held, _),) = table(own.page("/account"), "Running calls")
+            others = people.visitors["ann"].page("/account")
+        finally:
+            model.stops_at = None
+            shop.loop.call_soon_threadsafe(model.goes_on.set)
+    assert running.result().is_success
+    assert (provider, held) == ("lab-a", tile(others, "On hold"))
+    assert not table(others, "Running calls")
+
+
+def test_the_snippets_make_paid_calls(shop):
+    key, visitor = shop.customer("reader", money=10**6), shop.visit()
+    eventually(lambda: "m-small" in visitor.page("/prices"))
+    snippets = re.findall("<pre[^>]*>(.*?)</pre>", visitor.page("/prices"), re.DOTALL)
+    programs = [("sh", "-c"), (sys.executable, "-c"), (sys.executable, "-c")]
+    environment = os.environ | {"TALLYSTICK_API_KEY": key, "no_proxy": "127.0.0.1"}
+    for program, snippet in zip(programs, snippets, strict=False):
+        subprocess.run([*program, html.unescape(snippet)], env=environment, check=True)
+    assert len(rows_of(shop.visit(key).get("/calls.csv"))) == 3
+    assert tomllib.loads(html.unescape(snippets[-1]))["model"] == "m-small"
 
 
 def test_a_grant_is_shown_with_its_share(shop):

@@ -12,9 +12,12 @@ from typer.testing import CliRunner
 from tallystick.cli import app
 from tallystick.texts.timestamps import parse_instant
 from tallystick_cluster.dev import sample_clock
+from tallystick_cluster.layout import ClusterLayout
+from tallystick_cluster.manage import stop_nodes
 from tallystick_cluster.testing import running
 from tallystick_gateway import ApiKeys, Settings
 from tallystick_gateway.providers import Members
+from tallystick_ledger.state_rows import QuoteRow
 
 pytestmark = [pytest.mark.patient, pytest.mark.thorough]
 # The traffic comes every six hours until then. New York's clocks go back on 1 November, so 04:30
@@ -77,3 +80,22 @@ def test_months_and_days_equal_the_statements(directory, zone):
         spent = -stated(directory, ["acme.USD"], zone, "2026-11-01", "2026-12-01")
         granted = re.search(r"Grants paid (\S+)", text(page))
         assert steps(tile(page, "Spent in")) - (steps(granted[1]) if granted else 0) == spent > 0
+
+
+def test_an_old_call_has_its_prices_and_pages_survive_an_outage(directory):
+    with running(directory) as dev:
+        visitor = Visitor(dev.base_url.removesuffix("/v1"), dev.api_key)
+        listed = visitor.page("/calls", **{"from": DAYS[0], "to": DAYS[0]})
+        paths = re.findall(r"/calls/\d+", listed)
+        with dev.client() as client:  # log time moves only with a record
+            client.accounts.open("USD")
+            assert not [*client.rows(QuoteRow)]
+        for path in paths[:3]:  # the ledger has pruned their quotes
+            *meters, charged = table(visitor.page(path), "Charge")
+            assert sum(steps(each[1]) for each in meters) == steps(charged[1])
+        spent = tile(visitor.page("/account", month="2026-11"), "Spent in")
+        stop_nodes(ClusterLayout.open(directory))
+        page = visitor.get("/account", month="2026-11").text
+        assert "some figures are missing" in page
+        assert tile(page, "Spent in") == spent
+        assert visitor.get(f"{paths[0]}/receipt").status_code == 503
