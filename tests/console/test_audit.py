@@ -79,7 +79,7 @@ def text_of(browser, path):
     while "refresh" in (response := browser.get(path)).headers:
         assert time.monotonic() < deadline
     assert response.status_code == 200, response.text
-    text = re.sub("<[^>]*>", " ", re.sub("</?small>", "", response.text))
+    text = re.sub("<[^>]*>", " ", re.sub("</?(small|span)>", "", response.text))
     return " ".join(html.unescape(text).split())
 
 
