@@ -4,6 +4,7 @@ who counted its tokens, and its dispute.
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
+from functools import cached_property
 from itertools import islice
 from typing import Final
 
@@ -47,7 +48,7 @@ class Details:
     dispute: DisputeRow | None = None
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class CallReader:
     """Reads a charge in the history of `account`, which is its customer's or its provider's."""
 
@@ -56,10 +57,14 @@ class CallReader:
     account: AccountId
     signer: Signer
 
+    @cached_property
+    def entry(self) -> HistoryRecord | None:
+        at_ns = self.charge.timestamp_ns
+        found = next(self._history(HistoryFilter(since_ns=at_ns, until_ns=at_ns + 1)), None)
+        return found if found and found.sequence == self.charge.sequence else None
+
     def details(self) -> Details:
-        charge, dispute = self.charge, self.dispute()
-        moment = HistoryFilter(since_ns=charge.timestamp_ns, until_ns=charge.timestamp_ns + 1)
-        entry = next(self._history(moment), None)
+        charge, entry, dispute = self.charge, self.entry, self.dispute()
         record = entry and entry.record
         if entry is None or not isinstance(record, Capture | Meter):
             return Details(dispute=dispute)

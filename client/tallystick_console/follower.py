@@ -4,6 +4,7 @@ Each account is read with its owner's METER key, so the console needs no AUDIT k
 """
 
 import logging
+import sqlite3
 import threading
 import time
 from collections.abc import Callable, Iterable, Mapping
@@ -14,7 +15,7 @@ from typing import Final, TypeVar
 
 from tallystick import AccessDenied, AccountId, Client, Signer, TallystickError
 from tallystick.statements import projection_sync, reports
-from tallystick.statements.sqlite_projection import Projection
+from tallystick.statements.sqlite_projection import Projection, ProjectionDamaged
 from tallystick_console import limits
 from tallystick_gateway.errors import log_bug
 
@@ -72,8 +73,11 @@ class Follower:
         threads = self._exporter if is_export else self._readers
         return threads.submit(lambda: query(self._projection())).result()
 
-    def agreement(self, accounts: Iterable[AccountId]) -> Agreement:
-        found, oldest = {Agreement.AGREES}, time.monotonic() - limits.STALE_AFTER_S
+    def agreement(self, accounts: Iterable[AccountId], since: float | None = None) -> Agreement:
+        """Returns the worst result of the latest comparisons, which must be recent, or have started
+        after the monotonic time `since`.
+        """
+        found, oldest = {Agreement.AGREES}, since or time.monotonic() - limits.STALE_AFTER_S
         for account in accounts:
             state, checked_at = self._checks.get(account, (Agreement.BEHIND, oldest))
             found |= {state, Agreement.BEHIND} if checked_at <= oldest else {state}
@@ -90,17 +94,19 @@ class Follower:
             self._try(account, self._follow, account, signer)
 
     def _follow(self, account: AccountId, signer: Signer) -> None:
-        projection = self._projection()
+        projection, started_at = self._projection(), time.monotonic()
         try:
             projection_sync.compare(self._client, projection, [account], signer)
         except AccessDenied:
             if signer is self._client.signer:
                 raise
             state = Agreement.PARTIAL
+        except (sqlite3.IntegrityError, ProjectionDamaged):  # a restored ledger reuses numbers
+            state = Agreement.DIFFERS
         else:
             agrees = reports.check(projection, account).agrees
             state = Agreement.AGREES if agrees else Agreement.DIFFERS
-        self._checks[account] = state, time.monotonic()
+        self._checks[account] = state, started_at
 
     def _try(self, account: AccountId | None, work: Callable[..., None], *values: object) -> None:
         problem = ""

@@ -5,11 +5,15 @@ import html
 import io
 import os
 import re
+import sqlite3
 import subprocess
 import sys
 import tomllib
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from dataclasses import dataclass, replace
+from datetime import UTC, date
+from types import SimpleNamespace
 
 import pytest
 from tests.console.browsing import Visitor, steps, table, text, tile
@@ -17,8 +21,11 @@ from tests.console.conftest import eventually
 
 from tallystick import ConfigurationError, SignedReceipt, read_key_file
 from tallystick_console import limits
-from tallystick_console.pages import ALL_PAGES
+from tallystick_console.errors import PageError
+from tallystick_console.follower import FILE_NAME
+from tallystick_console.pages import ALL_PAGES, calls
 from tallystick_console.web import login_pages
+from tallystick_console.web.site import Period
 from tallystick_gateway import Restrictions, Route
 from tallystick_gateway.providers import Members
 
@@ -455,3 +462,44 @@ def test_codes_can_be_managed_after_the_floats_key_was_revoked(shop):
     page = shop.staff("seller").post("/codes", amount="1", nonce="late").text
     assert "key does not work" in page
     assert "Your new codes" in page
+
+
+def test_a_call_that_a_restore_has_lost_gives_no_access_to_its_number(shop, people):
+    """The projection has the mandated key's call under the number of bob's."""
+    number, lost = people.calls["bob"], people.calls["mandated"]
+    with closing(sqlite3.connect(shop.settings.directory / FILE_NAME)) as projection, projection:
+        projection.execute("DELETE FROM charge WHERE sequence = ?", (number,))
+        projection.execute("UPDATE charge SET sequence = ? WHERE sequence = ?", (number, lost))
+    for path in (f"/calls/{number}", f"/calls/{number}/receipt"):
+        assert people.visitors["mandated"].get(path).status_code == 404
+    before, form = (
+        shop.balance("bob"),
+        {"amount": "0.000000001", "rest": shop.hub.labs["lab-b"].cost()},
+    )
+    assert people.visitors["seller"].post(f"/calls/{number}/refund", **form).status_code == 404
+    assert shop.balance("bob") == before
+
+
+def test_no_refund_is_paid_while_the_projection_is_behind(shop):
+    number, cost = (
+        shop.call(shop.customer("patient"), provider="lab-a"),
+        shop.hub.labs["lab-a"].cost(),
+    )
+    seller, form = shop.staff("seller"), {"amount": "0.000000001", "rest": cost}
+    with closing(sqlite3.connect(shop.settings.directory / FILE_NAME)) as projection:
+        projection.execute("BEGIN IMMEDIATE")  # stops the follower
+        assert seller.post(f"/calls/{number}/refund", **form).status_code == 503
+    assert shop.balance("patient") == 100_000 - cost
+    assert seller.post(f"/calls/{number}/refund", **form).status_code == 303
+
+
+def test_a_login_has_few_exports_at_a_time(monkeypatch):
+    monkeypatch.setattr(
+        calls, "_filtered", lambda *_: (Period(date.min, date.min, UTC), None, None)
+    )
+    visit = SimpleNamespace(who=SimpleNamespace(budget="login"), gettext=str)
+    running = [calls.calls_csv(None, visit) for _ in range(limits.MAX_EXPORTS_EACH)]
+    with pytest.raises(PageError, match="other downloads"):
+        calls.calls_csv(None, visit)
+    running.pop()  # its client has disconnected
+    assert calls.calls_csv(None, visit).status_code == 200

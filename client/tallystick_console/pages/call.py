@@ -29,6 +29,7 @@ from tallystick_console import limits
 from tallystick_console.call_details import CallReader, Details
 from tallystick_console.console import Console
 from tallystick_console.errors import PageError
+from tallystick_console.follower import Agreement
 from tallystick_console.pages.calls import ROLES, lines_of
 from tallystick_console.pages.forms import amount_field
 from tallystick_console.summaries import selection_of
@@ -51,7 +52,7 @@ def call(console: Console, visit: Visit) -> Response:
         return visit.redirect(f"/calls/{charge.cited}")
     details = None
     with suppress(AccessDenied):  # the provider has left
-        details = visit.attempt(_reader(console, visit, charge).details)
+        details = visit.attempt(lambda: _reader(console, visit, charge).details())
     name, prices = console.names(charge.total.used), (details or Details()).prices or {}
     meters = [
         (name(meter), count, price, price and (count * price + MILLION // 2) // MILLION)
@@ -100,6 +101,7 @@ def dispute(console: Console, visit: Visit) -> Response:
     if signer is None:
         raise PageError(visit.gettext("The gateway holds no key of yours. Use the command."), 403)
     amount, reason = amount_field(console, visit, _rest(charge)), _reason(visit)
+    _reader(console, visit, charge)
     left_ns = charge.timestamp_ns + CORRECTION_WINDOW_NS - _CLOCK_MARGIN_NS - time.time_ns()
     within_s = max(1, min(left_ns, _ANSWER_WITHIN_NS) // 10**9)
     with _refusals(visit):
@@ -119,7 +121,11 @@ def refund(console: Console, visit: Visit) -> Response:
     """Refunds only if nothing was refunded since the form was shown. The idempotency key has the
     form's remainder, so of simultaneous forms only one refunds, even at different replicas.
     """
+    since, provider = time.monotonic(), AccountId(_charge(console, visit).provider)
     console.follower.refresh(limits.LEDGER_DEADLINE_S)
+    if console.follower.agreement([provider], since) in {Agreement.BEHIND, Agreement.DIFFERS}:
+        message = visit.gettext("The console cannot check earlier refunds now. Try again shortly.")
+        raise PageError(message, 503)
     charge = _charge(console, visit)
     shown = visit.number(visit.field("rest"), most=charge.total.charged)
     amount, reason, done = amount_field(console, visit, shown), _reason(visit), "refunded"
@@ -191,11 +197,17 @@ def _charge(console: Console, visit: Visit) -> Charge:
 
 
 def _reader(console: Console, visit: Visit, charge: Charge) -> CallReader:
-    """Reads with the customer's own key if the viewer has one, and else with the provider's."""
+    """Checks that the ledger has the charge. Reads with the customer's own key if the viewer has
+    one, and else with the provider's.
+    """
     payer, payee = visit.who.payer, console.providers()[AccountId(charge.provider)].payee
-    if payer and payer.signer:
-        return CallReader(console.ledger, charge, payer.account, payer.signer)
-    return CallReader(console.ledger, charge, payee.account, payee.signer)
+    side = (
+        (payer.account, payer.signer) if payer and payer.signer else (payee.account, payee.signer)
+    )
+    reader = CallReader(console.ledger, charge, *side)
+    if reader.entry is None:  # a restore has lost it, and its number may now be somebody else's
+        raise visit.not_found()
+    return reader
 
 
 def _rest(charge: Charge) -> int:

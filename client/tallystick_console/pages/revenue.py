@@ -1,6 +1,7 @@
 """The month's sales: of all providers for the seller, and a provider's own for that provider."""
 
 import tempfile
+from collections.abc import Hashable
 from pathlib import Path
 from typing import Final
 
@@ -14,6 +15,7 @@ from tallystick.statements.reports import Dimension
 from tallystick.statements.sqlite_projection import Projection
 from tallystick_console import limits
 from tallystick_console.console import Console
+from tallystick_console.errors import PageError
 from tallystick_console.summaries import chart_of, selection_of, summarize
 from tallystick_console.web.site import Pages, Visit
 from tallystick_console.web.text import translatable
@@ -22,6 +24,7 @@ from tallystick_gateway.logins import Role
 from tallystick_gateway.providers import Members
 
 PAGES: Final = Pages[Console]()
+_EXPORTING: Final[dict[Hashable, Path]] = {}  # a waiting export occupies a thread for pages
 
 
 @PAGES.get("/revenue", Role.SELLER, menu=translatable("Revenue"))
@@ -75,7 +78,12 @@ def invoice(console: Console, visit: Visit) -> Response:
             projection, path, accounts, names, *period.span_ns, period.zone, reader=Reader.EXCEL
         )
 
-    console.follower.read(write, is_export=True)
+    if _EXPORTING.setdefault(viewer.budget, path) != path:
+        raise PageError(visit.gettext("Wait until your other downloads have finished."), 429)
+    try:
+        console.follower.read(write, is_export=True)
+    finally:
+        del _EXPORTING[viewer.budget]
     return FileResponse(path, filename=path.name, background=BackgroundTask(folder.cleanup))
 
 
