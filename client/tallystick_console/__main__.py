@@ -27,6 +27,7 @@ from tallystick_console.console import Console
 from tallystick_console.pages import ALL_PAGES
 from tallystick_console.web.app import Application
 from tallystick_console.web.site import Site
+from tallystick_console.web.text import compile_templates
 from tallystick_gateway import settings as gateway_settings
 from tallystick_gateway.api_keys import ApiKeys
 from tallystick_gateway.errors import log_bug
@@ -61,7 +62,7 @@ async def serve(settings: Settings, listening: socket.socket) -> None:
         is_forwarded=True,
         values={"unit": settings.unit, "exponent": console.exponent},
     )
-    for work in (console.follower.run, console.balances.run):
+    for work in (console.follower.run, console.balances.run, compile_templates):
         threading.Thread(target=work, daemon=True).start()
     routes, top_ups = [], console.top_ups
     if top_ups and settings.top_up and settings.top_up.stripe:

@@ -16,7 +16,7 @@ from typing import Any, NamedTuple
 from tallystick.cli.commands.trail import NodeReads, operator_records, reads_of_node, with_names
 from tallystick.cli.support.keyring import held_keys
 from tallystick.cli.support.record_descriptions import Names
-from tallystick.cli.support.report_period import Period, texts_of
+from tallystick.cli.support.report_period import Period
 from tallystick.cli.support.session import Measure, Session
 from tallystick.reading.audit_log import AuditRead
 from tallystick.texts.timestamps import LAST_NS
@@ -135,8 +135,8 @@ class Follower:
             else:
                 money.append(Money(unit(account), owner(account), debits, credits_, agrees))
         ids = {each for key, used in totals.usage.items() for each in (key.split()[2], *used)}
-        found = texts_of(opened, set(map(bytes.fromhex, ids)) - {NO_ID})
-        texts = {name.hex(): text for name, text in found.items()}
+        found = opened.client.names.get(ids - {NO_ID.hex()})
+        texts = {name.hex(): each.text for name, each in found.items()}  # joins providers' names
         usage: dict[str, dict[tuple[str, str], Counter[str]]] = {}
         for key, used in totals.usage.items():
             month, payee, region = key.split()

@@ -8,7 +8,7 @@ import sqlite3
 import threading
 import time
 from collections.abc import Callable, Iterable, Mapping
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor
 from enum import StrEnum
 from pathlib import Path
 from typing import Final, TypeVar
@@ -68,10 +68,13 @@ class Follower:
         with self._round:
             self._round.wait_for(lambda: self._current_at >= now, wait_s)
 
-    def read(self, query: Callable[[Projection], _T], *, is_export: bool = False) -> _T:
-        """Runs a query in one of the threads that own a connection."""
+    def submit(self, query: Callable[[Projection], _T], *, is_export: bool = False) -> Future[_T]:
+        """Starts a query in one of the threads that own a connection."""
         threads = self._exporter if is_export else self._readers
-        return threads.submit(lambda: query(self._projection())).result()
+        return threads.submit(lambda: query(self._projection()))
+
+    def read(self, query: Callable[[Projection], _T], *, is_export: bool = False) -> _T:
+        return self.submit(query, is_export=is_export).result()
 
     def agreement(self, accounts: Iterable[AccountId], since: float | None = None) -> Agreement:
         """Returns the worst result of the latest comparisons, which must be recent, or have started

@@ -38,6 +38,7 @@ MAX_BACKUP_AGE_S: Final = 26 * 3_600  # as in `tallystick status`
 ROWS_PER_PAGE: Final = 50
 TOP_ROWS: Final = 20
 CHART_SERIES: Final = 5  # the other models share one color
+EXPORT_WAIT_S: Final = 10.0  # for an invoice, before its request is answered with a page
 EXPORT_PAGE_ROWS: Final = 1_000
 MAX_CODES_PER_BATCH: Final = 500
 

@@ -140,6 +140,8 @@ def test_no_page_has_a_serious_accessibility_finding_or_is_wider_than_a_phone(br
     with running(tmp_path / "ledger", "--sample-traffic") as dev:
         for name, page in every_page(browser, dev):
             names.add(name)
+            if name == "auditor-usage":  # each provider has its own IDs for the same meters
+                assert page.locator("th").all_inner_texts()[2:] == ["input", "output"]
             for variant in variants(page):
                 if page.evaluate("document.documentElement.scrollWidth > innerWidth"):
                     findings.append((name, variant, "overflow"))

@@ -153,7 +153,7 @@ class Hub:
                     print(f"  {who:17}{path:38}{median(seconds):6.2f} s ({max(seconds):.2f})")
 
     def time_exports(self) -> None:
-        for who, path in ("provider", "/invoice.csv"), ("largest customer", "/calls.csv"):
+        for who, path in ("seller", "/invoice.csv"), ("largest customer", "/calls.csv"):
             with self.browser(who) as browser:
                 print(f"  {who:17}{path:38}{get(browser, path):6.2f} s")
 
@@ -175,10 +175,12 @@ class Hub:
 
 def get(browser: httpx.Client, path: str) -> float:
     """Returns the seconds that a page takes."""
-    response = browser.get(path)
+    began = time.monotonic()
+    while (response := browser.get(path)).status_code == 202:  # an export is being written
+        pass
     assert response.status_code == 200, (path, response.status_code)
     assert "Differs from the ledger" not in response.text, path
-    return response.elapsed.total_seconds()
+    return time.monotonic() - began
 
 
 async def during_calls(server: Server, reports: asyncio.Future) -> None:

@@ -9,13 +9,14 @@ import sqlite3
 import subprocess
 import sys
 import tomllib
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import closing
 from dataclasses import dataclass, replace
 from datetime import UTC, date
 from types import SimpleNamespace
 
 import pytest
+from starlette.responses import HTMLResponse
 from tests.console.browsing import Visitor, steps, table, text, tile
 from tests.console.conftest import eventually
 
@@ -23,7 +24,7 @@ from tallystick import ConfigurationError, SignedReceipt, read_key_file
 from tallystick_console import limits
 from tallystick_console.errors import PageError
 from tallystick_console.follower import FILE_NAME
-from tallystick_console.pages import ALL_PAGES, calls
+from tallystick_console.pages import ALL_PAGES, calls, invoice
 from tallystick_console.web import login_pages
 from tallystick_console.web.site import Period
 from tallystick_gateway import Restrictions, Route
@@ -491,6 +492,23 @@ def test_no_refund_is_paid_while_the_projection_is_behind(shop):
         assert seller.post(f"/calls/{number}/refund", **form).status_code == 503
     assert shop.balance("patient") == 100_000 - cost
     assert seller.post(f"/calls/{number}/refund", **form).status_code == 303
+
+
+def test_a_slow_invoice_is_delivered_by_a_later_request(monkeypatch, tmp_path):
+    monkeypatch.setattr(limits, "EXPORT_WAIT_S", 0)
+    written, month = [Future(), Future()], Period(date.min, date.min, UTC)
+    follower = SimpleNamespace(refresh=str, submit=lambda *_, **__: written.pop())
+    console, first = SimpleNamespace(follower=follower), written[-1]
+    visit = SimpleNamespace(
+        month=lambda: month, who=SimpleNamespace(budget="login"), gettext=str, render=HTMLResponse
+    )
+    assert [invoice.invoice(console, visit).status_code for _ in range(2)] == [202, 202]
+    other = SimpleNamespace(**vars(visit) | {"month": lambda: replace(month, first=date.max)})
+    with pytest.raises(PageError, match="other downloads"):
+        invoice.invoice(console, other)
+    first.set_result(tmp_path)
+    assert invoice.invoice(console, visit).path == tmp_path
+    assert invoice.invoice(console, visit).status_code == 202  # a new export
 
 
 def test_a_login_has_few_exports_at_a_time(monkeypatch):

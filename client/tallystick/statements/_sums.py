@@ -41,6 +41,8 @@ Values = list[int | None]  # None for a meter that was not used
 
 VALUES: Final = ", ".join(_VALUES)
 SUMS: Final = ", ".join(f"sum({each})" for each in _VALUES)
+# 2 to the power of `shift`. SQLite continues in floating point where a product overflows.
+APPROXIMATE_WEIGHT: Final = "(1 << shift / 2) * (1 << shift / 2)"
 _KEYS: Final = {
     "quarter": "account, start_ns, side, kind, model",
     "hour": "account, start_ns, side, kind, model",

@@ -8,7 +8,6 @@ A correction has the customer, model and end user of the charge that it cites, a
 it was booked. The queries only read the file, and check no key: the caller decides who sees what.
 """
 
-import heapq
 import sqlite3
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, replace
@@ -73,6 +72,8 @@ _FILTERS: Final = {
     Dimension.COUNTERPARTY: "counterparties",
     Dimension.PROVIDER: "providers",
 }
+_SPARE: Final = 10  # candidates beyond the limit, because they are chosen in floating point
+_MAX_UNION: Final = 100  # SQLite allows 500 terms
 _INDEXED: Final = (Dimension.CUSTOMER, Dimension.MODEL, Dimension.KIND)
 
 
@@ -191,9 +192,7 @@ def net_amounts(
     Raises:
         InvalidArgument: The dimension is DAY or KIND.
     """
-    if by not in _FILTERS:
-        raise InvalidArgument(f"Invalid dimension: {by}. Expected one of {', '.join(_FILTERS)}.")
-    column, net = _column(by, selection), f"v{_sums.CHARGED} - v{_sums.GIVEN_BACK}"
+    column, net = _id_column(by, selection), f"v{_sums.CHARGED} - v{_sums.GIVEN_BACK}"
     found: dict[tuple[UnitId, bytes], int] = {}
     with projection.snapshot() as db:
         for state in _tracked(projection, selection):
@@ -214,23 +213,55 @@ def largest(
 ) -> dict[Group, Sum]:
     """Returns the sums of the `limit` IDs with the largest net amounts, largest first.
 
-    Of several dimensions, the first is ranked, and the others split its sums.
+    Of several dimensions, the first is ranked, and the others split its sums. The sums and their
+    order are exact, but of many amounts that agree to 15 digits, any may make the list.
 
     Raises:
         InvalidArgument: The ranked dimension is DAY or KIND.
     """
     ranked, *others = [by] if isinstance(by, Dimension) else by
-    with projection.snapshot():
-        amounts = net_amounts(projection, selection, ranked)
-        top = heapq.nlargest(limit, amounts, key=amounts.__getitem__)
+    with projection.snapshot() as db:
+        top = _candidates(db, _tracked(projection, selection), selection, ranked, limit + _SPARE)
         only: dict[str, Any] = {_FILTERS[ranked]: [each for _, each in top]}
         found = sums(projection, replace(selection, **only), ranked, *others)
-    return {
-        group: total
-        for key in top
-        for group, total in found.items()
-        if (group.unit, getattr(group, ranked)) == key
-    }
+    parts: dict[tuple[UnitId, bytes], dict[Group, Sum]] = {key: {} for key in top}
+    for group, total in found.items():
+        parts.get((group.unit, getattr(group, ranked)), {})[group] = total
+    ordered = sorted(
+        parts.values(), key=lambda x: sum(y.given_back - y.charged for y in x.values())
+    )
+    return {group: total for each in ordered[: max(0, limit)] for group, total in each.items()}
+
+
+def _candidates(
+    db: sqlite3.Connection, states: list[Followed], selection: Selection, by: Dimension, limit: int
+) -> list[tuple[UnitId, bytes]]:
+    """Ranks in one query, because fetching every ID's amount would take three times as long."""
+    net = f"(v{_sums.CHARGED} - v{_sums.GIVEN_BACK}) * {_sums.APPROXIMATE_WEIGHT}"
+    column, period = (
+        _id_column(by, selection),
+        (*map(_clamped, (selection.from_ns, selection.to_ns)),),
+    )
+    queries, values = [], []
+    for state in states:
+        for source, own in _sources(db, state, selection, [by], period):
+            queries.append(
+                f"SELECT ? AS unit, {column} AS id, {net} AS net {source} AND first_value = 0"
+            )
+            values += [state.unit, *own]
+    unions = [
+        f"SELECT * FROM ({' UNION ALL '.join(queries[at : at + _MAX_UNION])})"  # noqa: S608
+        for at in range(0, len(queries), _MAX_UNION)
+    ]
+    query = f"SELECT unit, id FROM ({' UNION ALL '.join(unions)}) GROUP BY id, unit "  # noqa: S608
+    order = "ORDER BY total(net) DESC LIMIT ?"
+    return db.execute(query + order, (*values, max(0, limit))).fetchall() if queries else []
+
+
+def _id_column(by: Dimension, selection: Selection) -> str:
+    if by not in _FILTERS:
+        raise InvalidArgument(f"Invalid dimension: {by}. Expected one of {', '.join(_FILTERS)}.")
+    return _column(by, selection)
 
 
 def write_invoice_of(

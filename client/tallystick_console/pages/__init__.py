@@ -3,10 +3,17 @@
 from typing import Final
 
 from tallystick_console import operator_page
-from tallystick_console.pages import account, call, calls, customers, keys, prices, revenue, top_up
+from tallystick_console.pages import (
+    account,
+    call,
+    calls,
+    customers,
+    invoice,
+    keys,
+    prices,
+    revenue,
+    top_up,
+)
 
-ALL_PAGES: Final = [
-    page
-    for module in (account, revenue, calls, call, customers, keys, top_up, operator_page, prices)
-    for page in module.PAGES
-]
+_MODULES: Final = (account, revenue, invoice, calls, call, customers, keys, top_up, operator_page)
+ALL_PAGES: Final = [page for module in (*_MODULES, prices) for page in module.PAGES]

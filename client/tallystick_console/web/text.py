@@ -70,6 +70,13 @@ def templates(language: str) -> Environment:
     return environment
 
 
+def compile_templates() -> None:
+    """Compiles all templates, which would otherwise delay the first visit of each page."""
+    for environment in map(templates, LANGUAGES):
+        for name in environment.list_templates():
+            environment.get_template(name)
+
+
 def decimal(steps: int, exponent: int) -> str:
     """Formats an amount in minor units without its unit, as forms and CSV files have it."""
     return format_amount(steps, "x", exponent).partition(" ")[0]

@@ -194,11 +194,14 @@ def test_the_largest_net_amount_is_ranked_first(by):
     refunded = calls.charge(NOON, ACME, 2**70 + 5, SMALL, KEY)
     calls.charge(NOON + 10, BETA, 2**70, LARGE, OTHER_KEY)
     calls.refund(NOON + 20, ACME, 6, refunded)
+    for number in range(10, 30):  # smaller, but with more in their low bits
+        calls.charge(NOON + 10 * number, an_id(number), 2**40 - 1, an_id(number), an_id(number))
     with booked(calls) as projection:
-        second, first = reports.sums(projection, SALES, by).items()
+        second, first, *_ = reports.sums(projection, SALES, by).items()
         assert reports.largest(projection, SALES, by, 1) == dict([first])
-        assert list(reports.largest(projection, SALES, by, 5).items()) == [first, second]
-        assert sorted(reports.net_amounts(projection, SALES, by).values()) == [2**70 - 1, 2**70]
+        assert list(reports.largest(projection, SALES, by, 5).items())[:2] == [first, second]
+        amounts = sorted(reports.net_amounts(projection, SALES, by).values())
+        assert amounts[-2:] == [2**70 - 1, 2**70]
         with pytest.raises(InvalidArgument, match="Invalid dimension: day"):
             reports.largest(projection, SALES, Dimension.DAY, 1)
 
