@@ -36,7 +36,7 @@ from tallystick_cluster import layout
 
 ROOT: Final = Path(__file__).resolve().parent.parent
 _SLOW: Final = ("thorough", "install", "faults", "real", "operations", "browser")
-_QUICK: Final = f"not ({' or '.join(_SLOW)})"  # as in pyproject.toml
+_QUICK: Final = " and ".join(f"not {each}" for each in _SLOW)  # as in pyproject.toml
 _ALL_SLOW: Final = re.compile(rf"^pytestmark = .*mark\.({'|'.join(_SLOW)})\b", re.MULTILINE)
 
 settings.register_profile(
@@ -141,3 +141,23 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
     text = collection_path.read_text(encoding="utf-8")
     is_left_out = _ALL_SLOW.search(text) if marker == _QUICK else f"mark.{marker}" not in text
     return True if is_left_out else None
+
+
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    """Deselects the other parts, and runs cluster tests first because they take longest."""
+    part = config.getoption("--part")
+    if part is not None:
+        left_out = {
+            item
+            for item in items
+            if item.get_closest_marker("thorough") and parts.part_of(item.nodeid) != part
+        }
+        config.hook.pytest_deselected(items=list(left_out))
+        items[:] = [item for item in items if item not in left_out]
+    items.sort(key=lambda item: _turn(item.nodeid.partition("::")[0]))
+
+
+def pytest_collection_finish() -> None:
+    """Excludes all existing objects from garbage collection, since they stay alive anyway."""
+    gc.collect()
+    gc.freeze()
