@@ -114,7 +114,9 @@ class _Traffic:
         if charge.receipt is not None:
             cited = charge.receipt.sequence, charge.amount, CorrectionReason.SERVICE
             if is_refund:
-                await self._client.refund(*cited, signer=call.upstream.provider.payee.signer)
+                await self._client.payments.refund(
+                    *cited, signer=call.upstream.provider.payee.signer
+                )
             else:
                 await self._client.disputes.open(*cited, signer=self._payers[call.key].signer)
 
