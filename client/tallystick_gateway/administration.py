@@ -156,13 +156,17 @@ class Administration:
         for seed, scope in ((file.meter_key, Scope.METER), (file.price_key, Scope.PRICE)):
             if seed and await self._scope_of(file.signer(seed), signer) is not scope:
                 raise _refused(
-                    file, f"its {scope.name.lower()}_key is no valid {scope.name} key of it"
+                    file,
+                    f"its {scope.name.lower()}_key is not a valid {scope.name} key for it",
                 )
         row = await self._client.accounts.get(file.account_id, signer=signer)
         if row is None or row.owner != signer.principal or row.account == own.account:
-            raise _refused(file, "its account is not its own")
+            raise _refused(
+                file,
+                "its account was not found, does not belong to it, or is the hub's own account",
+            )
         if row.unit != own.unit:
-            raise _refused(file, f"its account is not in {self._settings.unit}")
+            raise _refused(file, f"its account is not denominated in {self._settings.unit}")
         rate, fee_card = commission_rate(self._settings.commission or "0"), file.fee_card_id
         card = fee_card and await self._client.cards.read(fee_card)
         is_ours = card and (card.row.owner, card.row.unit) == (own.owner, own.unit)
@@ -247,7 +251,10 @@ def mandated_payer(
     by_payee = {row.payee: row.mandate for row in found.values()}
     accounts = {row.payer_account for row in found.values()}
     if len(by_payee) < len(found) or len(accounts) != 1:
-        raise InvalidArgument("The mandates must be from one account, and one per provider.")
+        raise InvalidArgument(
+            "All mandates must be for the same payer account, with at most one mandate per "
+            "provider."
+        )
     others = {each.principal for each in joined}
     own = next((mandate for payee, mandate in by_payee.items() if payee not in others), None)
     mandates = tuple(each for each in by_payee.items() if each[0] in others)

@@ -371,7 +371,7 @@ class ApiKeys:
             own = _ACCOUNT.search(read_text(directory / FILE_NAME))
             if own and own[1] != bound:
                 raise ConfigurationError(
-                    f"The database belongs to another gateway than the one in {directory}.",
+                    f"The database does not belong to the gateway in {directory}.",
                     advice=f"Correct --dir, or {URL_VARIABLE}.",
                 )
 
@@ -446,7 +446,8 @@ def _require_room(children: list[ApiKey], label: str) -> None:
         )
     if len(children) >= limits.MAX_CHILD_KEYS_EVER:
         raise InvalidArgument(
-            f"An API key can create at most {limits.MAX_CHILD_KEYS_EVER:,} child keys.",
+            f"An API key can create at most {limits.MAX_CHILD_KEYS_EVER:,} child keys in total, "
+            "including revoked ones.",
             advice="Ask the seller for a new API key.",
         )
 

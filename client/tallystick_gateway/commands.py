@@ -70,7 +70,10 @@ def init(
     if upstream:
         routes = shared.routes_of(upstream, model, price, price_list, unit, max_output)
     elif commission is None or model or price or price_list:
-        raise InvalidArgument("Pass --upstream, or only --commission for a hub without a server.")
+        raise InvalidArgument(
+            "Missing --upstream. For a hub without its own model server, pass --commission and "
+            "omit --model, --price and --prices."
+        )
     commission_rate(commission or "0")
     checked(_Options, {"listen": listen, "metrics": metrics, "name": name}, "The options")
     given = {x: value for x, value in (("url", console_url), ("time_zone", time_zone)) if value}

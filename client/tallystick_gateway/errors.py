@@ -141,7 +141,7 @@ class FundsBusy(TallystickError):  # noqa: N818 - as above
     retryable = True
 
     def __init__(self) -> None:
-        super().__init__("Other requests still hold the money.")
+        super().__init__("The funds are still on hold for other requests.")
 
 
 class Throttled(TallystickError):  # noqa: N818 - as above
@@ -153,7 +153,7 @@ class Throttled(TallystickError):  # noqa: N818 - as above
     retryable = True
 
     def __init__(self, retry_after_s: float) -> None:
-        super().__init__("The ledger accepts no more payments from you at the moment.")
+        super().__init__("The ledger is rate limiting your payments. Retry later.")
         self.retry_after_s = retry_after_s
 
 

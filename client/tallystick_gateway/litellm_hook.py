@@ -307,7 +307,10 @@ class Budgets(CustomLogger):  # type: ignore[misc]  # LiteLLM is not there when 
             raise refusals.ledger_unreachable()
         service, caller = self._opened, await self._caller(hashed_key)
         if caller.key is not None and caller.key.regions:  # LiteLLM chooses the deployment
-            raise refusals.forbidden("provider_not_allowed", "This proxy cannot promise a region.")
+            raise refusals.forbidden(
+                "provider_not_allowed",
+                "This API key is restricted to certain regions, which this proxy cannot enforce.",
+            )
         if call_type != _CHAT:
             raise invalid_request(None, _ONLY_CHAT, "unsupported_endpoint")
         sent = {*data["proxy_server_request"]["body"], "model"} - {_METADATA}

@@ -131,7 +131,9 @@ def staff_login(database: Database, settings: Settings, role: Role, provider: st
     if role not in {Role.SELLER, Role.OPERATOR, Role.PROVIDER}:
         raise ConfigurationError(f"Invalid role: {role}. Expected seller, operator or provider.")
     if (role is Role.PROVIDER) != bool(provider):
-        raise ConfigurationError("Pass a provider's name with the role provider, and only then.")
+        raise ConfigurationError(
+            "A provider name is required for the role `provider`, and not allowed for other roles."
+        )
     if not provider:
         return Login(role)
     joined = {x.file.name: x.file.account for x in Members(database).all() if not x.is_removed}

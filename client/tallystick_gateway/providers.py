@@ -80,7 +80,10 @@ class ProviderFile(Section):
     @model_validator(mode="after")
     def _has_price_key(self) -> Self:
         if self.price_key is None and any(x.prices is not None for x in self.routes.values()):
-            raise ValueError("routes with prices need a price_key. Publish a rate card instead")
+            raise ValueError(
+                "routes with prices need a price_key. Add one, or remove the prices and publish a "
+                "rate card"
+            )
         return self
 
     @classmethod
@@ -149,7 +152,8 @@ class Members:
             for known in (each for each in self.all() if each.file.account == file.account):
                 if known.file.fee_card != file.fee_card:
                     raise ConfigurationError(
-                        f"The account {file.account} has joined with another fee card.",
+                        f"The account {file.account} already joined this hub with a different fee "
+                        "card (the rate card for the hub's commission).",
                         advice="Join again, which opens a new account.",
                     )
             others = select(PROVIDERS.c.name).where(

@@ -28,7 +28,7 @@ async def recover(service: Service, *, is_first: bool, releases: bool) -> None:
             f"The gateway's journal is missing, but its account has {len(orphans)} open holds. "
             "They may be another gateway's, or this gateway's disk was wiped.",
             advice="Give each gateway its own account. If this is the only one, start it with "
-            "--release, which makes the calls under these holds free.",
+            "--release, which releases these holds without charging for their calls.",
         )
     journal.compact()
     for path in others:

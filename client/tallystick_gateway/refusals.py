@@ -33,7 +33,7 @@ from tallystick_gateway.errors import (
     Throttled,
 )
 
-SPEND_KEY_REVOKED: Final = "The key that pays for this API key is revoked."
+SPEND_KEY_REVOKED: Final = "The SPEND key that signs this API key's payments was revoked."
 _RETRY_SOON: Final = {"Retry-After": "1"}
 
 
@@ -62,9 +62,9 @@ def database_unavailable() -> ApiError:
 
 def quote_limit() -> ApiError:
     return rate_limited(
-        "This call needs a new price quote, but you have the 64 quotes that the ledger allows, or "
-        "too many open holds. A quote is kept for up to three weeks. Ask the seller to publish a "
-        "rate card.",
+        "This call needs a new price quote, but you have reached the ledger's limit of 64 quotes, "
+        "or its limit on open holds. A quote is kept for up to three weeks. Ask the seller to "
+        "publish a rate card.",
         60,
         "ledger_cap_reached",
     )
@@ -130,11 +130,14 @@ def is_busy(error: TallystickError) -> bool:
 
 def _about_customer(error: TallystickError) -> ApiError | None:
     if is_busy(error):
-        return rate_limited("Your other requests use up your balance or limit until they end.")
+        return rate_limited(
+            "Your balance or spending limit is reserved by your other requests. Retry when they "
+            "finish."
+        )
     if isinstance(error, Throttled):
         return rate_limited(error.message, error.retry_after_s)
     if isinstance(error, CapExceeded):
-        message = "You have as many open holds as the ledger allows."
+        message = "You have reached the ledger's limit on open holds. Retry later."
         return rate_limited(message, 60, "ledger_cap_reached")
     for kinds, code, message in (
         (LimitExceeded, "limit_reached", error.message),
@@ -142,7 +145,7 @@ def _about_customer(error: TallystickError) -> ApiError | None:
         (
             (MandateRefused, MandateNotFound, KeyRefused),
             "not_permitted",
-            "Your permission to spend is used up or over.",
+            "The mandate or signing key that pays for this request is exhausted or invalid.",
         ),
         (AccountRefused, "not_permitted", "An account is frozen or closed."),
         (ClaimOpen, "not_permitted", "Your account owes the provider. Pay the open claim first."),

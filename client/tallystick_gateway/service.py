@@ -203,7 +203,10 @@ class Service:
             reserve = payment.reserve
             paid = [x for x in plan.candidates if x.provider.payee.account == reserve.payee_account]
             if not paid:
-                raise PaymentRefused("The payment is to another account.")
+                raise PaymentRefused(
+                    "The payment's payee account does not belong to an eligible provider of this "
+                    "model."
+                )
             plan.candidates = paid
             for upstream in paid if len(paid) > 1 else ():  # the provider has several servers
                 if (await self._pricing(upstream, plan.caller)).terms == reserve.terms:
@@ -228,7 +231,7 @@ class Service:
                     )
                     costs[upstream] = pricing.bill(usage, now_ns)[0] + surcharge
         if is_too_high and not costs:
-            raise refusals.no_match("provider.max_price", "is within the price ceiling")
+            raise refusals.no_match("provider.max_price", "has prices within provider.max_price")
         if costs:  # otherwise the hold reports what is missing
             warm = await self.state.upstream_of(plan.conversation) if plan.is_continued else None
             plan.rank(costs, warm)

@@ -188,7 +188,10 @@ class Route(Section):
         if not (self.upstream or self.upstreams or "order" in self.model_fields_set):
             raise ValueError("missing setting upstream")
         if any(not each.upstream or each.upstreams for each in self.upstreams):
-            raise ValueError("each of upstreams needs an upstream, and no upstreams of its own")
+            raise ValueError(
+                "each entry in `upstreams` must set `upstream`, and must not have nested "
+                "`upstreams`"
+            )
         return self
 
     def with_secret(self, secret: str, changes: Mapping[str, object]) -> Self:
@@ -387,7 +390,10 @@ class Settings(Section):
     @model_validator(mode="after")
     def _is_complete(self) -> Self:
         if not self.routes and self.commission is None:
-            raise ValueError("missing setting routes. A hub without any needs a commission")
+            raise ValueError(
+                "missing setting routes. Add a route, or set `commission` to run a hub without "
+                "routes"
+            )
         if self.top_up and self.top_up.stripe and self.console is None:
             raise ValueError("top_up.stripe needs [console], which receives Stripe's events")
         priced = [name for name, _ in self._quoted]

@@ -80,7 +80,7 @@ class SharedState:
             self._cache.move_to_end(hashed)
             return self._cache[hashed]
         if self._lookups >= limits.MAX_KEY_LOOKUPS:
-            raise DatabaseUnavailable("Too many API keys are being checked.")
+            raise DatabaseUnavailable("Too many API key lookups are in progress.")
         revision = self.revision
         self._lookups += 1
         try:

@@ -52,7 +52,8 @@ class Tokenizer:
             reason = str(error.__cause__ or error).partition("\n")[0].rstrip(".")
             raise ConfigurationError(
                 f"The tokenizer {name} cannot be loaded: {reason}.",
-                advice=f"Name a folder with {_FILE}, or a model on huggingface.co.",
+                advice=f"Set `tokenizer` to a directory that contains {_FILE}, or to a model on "
+                "huggingface.co.",
             ) from error
 
     async def count(self, texts: Iterable[str], *, special_as_text: bool = False) -> int:

@@ -175,7 +175,7 @@ class Upstreams:
         number = getattr(error, "errno", None)
         reason = os.strerror(number) if type(number) is int and number > 1 else type(error).__name__
         _LOG.warning("The request to %s failed: %s", route.upstream, reason)
-        return UpstreamError(502, "upstream_unavailable", "The model server does not answer.")
+        return UpstreamError(502, "upstream_unavailable", "The model server is unreachable.")
 
     async def check(self, routes: Iterable[Route]) -> dict[str, ServerStatus]:
         """Returns the status of the servers of the given models, by address. Results are cached

@@ -139,7 +139,7 @@ class Supervisor:
         process = self._processes[worker.index] = await asyncio.create_subprocess_exec(
             *command, stdin=pipe, stdout=pipe, pass_fds=self._descriptors, start_new_session=True
         )
-        report = {"error": f"Worker {worker.index} ended before it was ready."}
+        report = {"error": f"Worker {worker.index} exited during startup."}
         if process.stdin is not None and process.stdout is not None:
             process.stdin.write(
                 _ORDERS.dump_json((self._settings, worker, self._releases_strangers)) + b"\n"

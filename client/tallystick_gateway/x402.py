@@ -83,7 +83,7 @@ class X402:
         reserve, now_ns = payment.reserve, time.time_ns()
         min_life_ns = int(limits.HOLD_LIFE_S) * _NS_PER_S // 2
         problems = {
-            "has other prices or tiers than the offer": reserve.terms != pricing.terms,
+            "does not match the offer's prices or tiers": reserve.terms != pricing.terms,
             "is too small": reserve.maximum < amount,
             "has expired": payment.valid_until_ns <= now_ns,
             "expires too soon": reserve.expires_at_ns < now_ns + min_life_ns,

@@ -71,7 +71,7 @@ def test_a_stolen_database_cannot_spend(tmp_path, monkeypatch):
     assert not any(
         x in stolen for x in (KEY.seed, KEY.seed.hex().encode(), secret.encode(), b"s" * 32)
     )
-    for value, problem in (("", "is not set"), ("t" * 32, "another value"), ("t", "too short")):
+    for value, problem in (("", "is not set"), ("t" * 32, "not match"), ("t", "too short")):
         monkeypatch.setenv(SECRET_VARIABLE, value)
         with pytest.raises(ConfigurationError, match=problem):
             seed_of(tmp_path, secret)
@@ -91,7 +91,7 @@ def test_a_backup_restores_and_the_secret_rotates(tmp_path, monkeypatch):
     back_up(Database(old), tmp_path / "backup")
     restore(Database(new), tmp_path / "backup")
     assert ApiKeys(new).all() == ApiKeys(old).all()
-    with pytest.raises(ConfigurationError, match="already has"):
+    with pytest.raises(ConfigurationError, match="is not empty"):
         restore(Database(new), tmp_path / "backup")
     shutil.copy(old / "secret", new)
     for value in ("1" * 32, "2" * 32):
@@ -218,6 +218,6 @@ def test_key_files_do_not_move_into_another_gateways_database(tmp_path):
     shared.is_remote = True
     (tmp_path / FILE_NAME).write_text(f'account = "{"1" * 32}"\n')
     (tmp_path / "api-keys.json").write_text('{"keys": []}')
-    with pytest.raises(ConfigurationError, match="belongs to another gateway"):
+    with pytest.raises(ConfigurationError, match="does not belong to the gateway"):
         ApiKeys(tmp_path, database=shared)
     assert (tmp_path / "api-keys.json").exists()

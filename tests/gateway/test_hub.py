@@ -240,7 +240,7 @@ async def test_a_provider_is_added_only_if_the_hub_can_charge_and_collect(place)
         ({"meter_key": reader.seed.hex()}, "no valid METER key"),
         ({"meter_key": a.owner.key.seed.hex()}, "no valid METER key"),
         ({"meter_key": b.file.meter_key}, "no valid METER key"),
-        ({"account": b.file.account}, "account is not its own"),
+        ({"account": b.file.account}, "does not belong to it"),
         ({"name": "lab-b"}, "already exists"),
         ({"name": "default"}, "own provider"),
         ({}, '"lab-a"'),

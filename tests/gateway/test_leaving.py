@@ -89,10 +89,10 @@ async def test_a_failed_call_costs_only_what_its_client_received(place: Place) -
     place.model.breaks_after = 3
     async with Gateway(place.settings()) as gateway, place.client(gateway) as client:
         stream = await client.chat.completions.create(model="m-small", messages=HELLO, stream=True)
-        with pytest.raises(openai.APIError, match="broke off"):
+        with pytest.raises(openai.APIError, match="ended before"):
             async for _ in stream:
                 pass
-        with pytest.raises(openai.InternalServerError, match="broke off"):
+        with pytest.raises(openai.InternalServerError, match="ended before"):
             await client.chat.completions.create(model="m-small", messages=HELLO)
         await until(lambda: place.held == 0)
     assert place.earned == PROMPT_TOKENS * INPUT + 3 * OUTPUT

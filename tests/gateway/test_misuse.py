@@ -201,7 +201,7 @@ async def test_a_model_server_that_is_not_there_costs_nothing(place: Place) -> N
         upstream = f"http://127.0.0.1:{taken.getsockname()[1]}/v1"
     async with Gateway(place.settings({"upstream": upstream})) as gateway:
         status, answer = await post(place, gateway, ASKED)
-        assert (status, answer["error"]["message"]) == (502, "The model server does not answer.")
+        assert (status, answer["error"]["message"]) == (502, "The model server is unreachable.")
         await until(lambda: place.held == 0)
     assert place.earned == 0
 

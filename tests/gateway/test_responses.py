@@ -82,10 +82,10 @@ async def test_who_leaves_pays_for_what_was_made(
 async def test_an_answer_without_an_end_is_an_error_and_costs_what_came(place: Place) -> None:
     place.model.breaks_after = 3
     async with Gateway(place.settings()) as gateway, place.client(gateway) as client:
-        with pytest.raises(openai.InternalServerError, match="broke off"):
+        with pytest.raises(openai.InternalServerError, match="ended before"):
             await client.responses.create(model="m-small", input="Hello!")
         stream = await client.responses.create(model="m-small", input="Hello!", stream=True)
-        with pytest.raises(openai.APIError, match="broke off"):
+        with pytest.raises(openai.APIError, match="ended before"):
             _ = [event async for event in stream]
     assert [made for _, made, _ in place.charged] == [3]
 

@@ -296,7 +296,7 @@ async def test_a_gateway_moves_to_postgresql_and_is_restored_with_a_new_secret(
         command("rotate-secret")
         await serves(gateway)
         command("backup", "backup.db")
-    with pytest.raises(ConfigurationError, match="already has API keys"):
+    with pytest.raises(ConfigurationError, match="not empty: it has API keys"):
         command("restore", "backup.db")
 
     monkeypatch.delenv(OLD_SECRET_VARIABLE)
@@ -333,7 +333,7 @@ async def test_a_wrong_password_or_secret_is_reported_without_its_value(
     wrong = "wrong-value-in-the-tests-0123456789"
     for variable, value, expected in (
         (URL_VARIABLE, database.replace(PASSWORD, wrong), "password authentication failed"),
-        (SECRET_VARIABLE, wrong, f"{SECRET_VARIABLE} has another value"),
+        (SECRET_VARIABLE, wrong, f"{SECRET_VARIABLE} does not match its secret"),
     ):
         with monkeypatch.context() as patch:
             patch.setenv(variable, value)

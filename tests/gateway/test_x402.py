@@ -211,11 +211,11 @@ async def test_money_comes_back_if_the_answer_of_the_ledger_is_lost(
 @pytest.mark.parametrize(
     ("field", "value", "said"),
     [
-        ("pay_to", "07" * 16, "to another account"),
+        ("pay_to", "07" * 16, "payee account"),
         ("amount", "1", "too small"),
         ("max_timeout_seconds", 5, "expires too soon"),
-        ("extra", {"card": "07" * 16}, "other prices"),
-        ("extra", {"tiers": ["07" * 16]}, "other prices"),
+        ("extra", {"card": "07" * 16}, "prices or tiers"),
+        ("extra", {"tiers": ["07" * 16]}, "prices or tiers"),
     ],
 )
 async def test_only_what_was_offered_pays(

@@ -89,9 +89,14 @@ SAMPLING: Final[Schema] = {
     **dict.fromkeys(("reasoning_effort", "tool_choice"), request_allowlist.template_option),
     "grammar": _grammar,
     "chat_template_kwargs": _template_arguments,
-    "use_beam_search": request_allowlist.refuse("Beams are not counted as tokens. Use n.", False),
+    "use_beam_search": request_allowlist.refuse(
+        "Beam search cannot be billed by tokens. Use `n` to request several choices.", False
+    ),
     "service_tier": request_allowlist.refuse(
-        "Only the default tier has a price. Remove it.", "auto", "default", "standard_only"
+        "Only the default service tier is available. Remove the field.",
+        "auto",
+        "default",
+        "standard_only",
     ),
 }
 
@@ -261,7 +266,7 @@ class Api(ABC):
         """
         if request.choices > 1:
             name = next(name for name in CHOICE_FIELDS if given.get(name))
-            raise request_allowlist.unsupported(name, "Send one request for each response.")
+            raise request_allowlist.unsupported(name, "Send a separate request for each choice.")
 
     def upstream_body(self, request: Request, cap: int | None, *, stream: bool) -> Json:
         """Returns the request body for the model server. `cap` is the output token limit, or None

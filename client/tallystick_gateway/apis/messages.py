@@ -168,8 +168,12 @@ class Messages(Api):
         "thinking": nested(request_allowlist.options("type budget_tokens display")),
         "output_config": nested(request_allowlist.options("effort format")),
         "context_management": nested({"edits": request_allowlist.array(_context_edit)}),
-        "container": request_allowlist.refuse("Server-side tools have no price here. Remove it."),
-        "speed": request_allowlist.refuse("Only the standard speed has a price.", "standard"),
+        "container": request_allowlist.refuse(
+            "This gateway cannot bill server-side tools. Remove the field."
+        ),
+        "speed": request_allowlist.refuse(
+            "Only the standard speed is available. Remove the field.", "standard"
+        ),
         "inference_geo": request_allowlist.refuse(
             "The provider chooses the region. Remove it.", "global"
         ),

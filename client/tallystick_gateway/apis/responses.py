@@ -25,7 +25,9 @@ from tallystick_gateway.billing.usage_tracker import UsageTracker
 from tallystick_gateway.errors import ApiError, malformed_response
 from tallystick_gateway.json_codec import Json, as_object, parse_response
 
-_SEND_ALL: Final = "Nothing is stored here: send the whole conversation, with store: false."
+_SEND_ALL: Final = (
+    "This gateway does not store responses. Send the whole conversation, with store: false."
+)
 _LAST_EVENTS: Final = frozenset({"response.completed", "response.incomplete", "response.failed"})
 _USAGE_NAMES: Final = {
     "prompt_tokens": "input_tokens",
@@ -153,7 +155,9 @@ class Responses(Api):
         "reasoning": request_allowlist.nested(
             {
                 **request_allowlist.options("context effort generate_summary summary"),
-                "mode": request_allowlist.refuse("Only the standard mode has a price.", "standard"),
+                "mode": request_allowlist.refuse(
+                    "Only the standard mode is available. Remove the field.", "standard"
+                ),
             }
         ),
         "store": lambda builder, value, path: value and builder.drop(path),

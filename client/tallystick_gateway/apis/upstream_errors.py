@@ -68,7 +68,11 @@ def _convert(route: Route, model: str, body: Json, status: int, retry_after: str
         message = ""  # it can quote the output, which a failed call does not pay for
     status, message = status or 500, _redacted(route, model, message)
     if status in _ABOUT_PROVIDER or {code, kind} & _PROVIDER_CODES:
-        return UpstreamError(502, "upstream_unavailable", "The model server does not serve this.")
+        return UpstreamError(
+            502,
+            "upstream_unavailable",
+            "The model server denied the gateway access (authentication, permission or billing).",
+        )
     if status in _BUSY:
         headers = {"Retry-After": retry_after if _RETRY_AFTER.fullmatch(retry_after) else "1"}
         return UpstreamError(status, code or "upstream_busy", "The model is busy.", headers=headers)
@@ -89,7 +93,9 @@ def _convert(route: Route, model: str, body: Json, status: int, retry_after: str
 
 def broke_off() -> UpstreamError:
     """Returns the error for a model server response that ended before it was complete."""
-    return UpstreamError(502, "upstream_unavailable", "The model server broke off its response.")
+    return UpstreamError(
+        502, "upstream_unavailable", "The model server's response ended before it was complete."
+    )
 
 
 def _status_of(error: Json, code: str | None, kind: str | None) -> int:

@@ -62,7 +62,9 @@ async def collect(
     account = await client.accounts.get(payee.account, signer=payee.signer)
     available = 0 if account is None else account.available
     amount = max(0, min(due, room, available, _MAX_QUANTITY * rate // MILLION))
-    reason = "its mandate is used up or has ended" if room < due else "its balance is too low"
+    reason = (
+        "its mandate is exhausted, expired or cancelled" if room < due else "its balance is too low"
+    )
     if amount and mandate is not None:
         (line,) = card.lines
         # The routed amount that costs exactly `amount`, which the nodes check against the card.

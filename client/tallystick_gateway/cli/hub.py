@@ -224,5 +224,5 @@ def providers(directory: Directory = DIRECTORY, as_json: JsonOption = False) -> 
 def _new_file(path: Path) -> Path:
     if path.exists() or not path.parent.is_dir():
         problem = "already exists" if path.exists() else "is in a folder that does not exist"
-        raise ConfigurationError(f"{path} {problem}.", advice="Name another file with --out.")
+        raise ConfigurationError(f"{path} {problem}.", advice="Pass a different path with --out.")
     return path

@@ -57,7 +57,10 @@ def new_key(
     requires the provider's.
     """
     if sum(map(bool, (account, mandate, like))) != 1 or bool(customer) != bool(mandate):
-        raise InvalidArgument("An API key needs --account, or --mandate and --customer, or --like.")
+        raise InvalidArgument(
+            "Pass exactly one of --account, --mandate and --like. --mandate and --customer must "
+            "be used together."
+        )
     if daily and not account:
         raise InvalidArgument("--daily requires --account. A mandate has its own caps.")
     restrictions = shared.restrictions_of(models, providers, regions, expires, rate_limit)

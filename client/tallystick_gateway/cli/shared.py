@@ -87,7 +87,8 @@ def keys_in(directory: Path) -> ApiKeys:
     if not (directory / FILE_NAME).is_file():
         raise ConfigurationError(
             f"No gateway found in {directory}.",
-            advice="Name its directory with --dir, or create one with `tallystick gateway init`.",
+            advice="Pass its directory with --dir, or create a gateway with `tallystick gateway "
+            "init`.",
         )
     return ApiKeys(directory)
 

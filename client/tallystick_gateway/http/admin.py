@@ -188,7 +188,7 @@ class AdminApi:
                 name, mandates, customer, restrictions
             )
         else:
-            raise invalid_request("like", "An API key needs either like, or mandates and customer.")
+            raise invalid_request("like", "Pass either `like`, or both `mandates` and `customer`.")
         return {"name": name, "api_key": secret}
 
     async def _get_key(self, _: Exchange, name: str) -> Json:

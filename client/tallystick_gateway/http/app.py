@@ -197,7 +197,10 @@ class Application:
         caller = plan.caller
         offender = caller.family if caller.payment is None else caller.payment.principal
         if wait_s := self._abandoned.wait_s(offender):
-            message = "Too many of your calls were abandoned before any output. Raise the timeout."
+            message = (
+                "Too many of your requests disconnected before any output was sent. Increase your "
+                "client's timeout."
+            )
             raise refusals.rate_limited(message, wait_s, "too_many_abandoned")
         while True:
             failed = exchange.relay
@@ -224,7 +227,9 @@ class Application:
         if caller.payer is None:
             raise refusals.unauthorized()
         if wait_s := self._reads.wait_s(caller.family):
-            raise refusals.rate_limited("Too many requests for balances and calls.", wait_s)
+            raise refusals.rate_limited(
+                "Too many requests to /v1/balance and /v1/calls. Retry later.", wait_s
+            )
         self._reads.add(caller.family)
         with self._slots.slot(caller.family), exchange.keep_open():
             await customer.handle(self._service, exchange, caller.payer)

@@ -320,7 +320,10 @@ class Relay:
                     charge.amount
                 )
         if self._is_cut:
-            message = "The response outgrew your balance, limit or payment, and was cut off."
+            message = (
+                "The response was cut off because its cost exceeded your balance, spending limit "
+                "or payment."
+            )
             reason = refusals.payment_required("insufficient_funds", message)
             await self._write(reader.cut_stream(reason, summary), is_last=True)
         elif error is None and self._request.is_stream:

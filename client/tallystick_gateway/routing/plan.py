@@ -175,7 +175,9 @@ class Plan:
         if not upstreams:
             raise refusals.no_provider()
         if not (found := [each for each in upstreams if caller.may_reach(each)]):
-            message = "No provider of this model is within this API key's providers, regions and"
+            message = (
+                "No provider of this model is allowed by this API key's providers, regions and"
+            )
             raise refusals.forbidden("provider_not_allowed", f"{message} mandates.")
         if not (found := [x for x in found if wishes.allow(x.provider.name, x.region)]):
             raise refusals.no_match("provider", "has the requested name and region")

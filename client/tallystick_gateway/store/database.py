@@ -137,7 +137,7 @@ class Database:
         if check not in self._ciphers:
             self._ciphers |= {each.check: each for each in encryption.ciphers(self.directory)}
         if check not in self._ciphers:
-            state = "has another value" if os.environ.get(SECRET_VARIABLE) else "is not set"
+            state = "does not match its secret" if os.environ.get(SECRET_VARIABLE) else "is not set"
             raise ConfigurationError(
                 f"The gateway's database is encrypted, but {SECRET_VARIABLE} {state}.",
                 advice="Set it to the database's secret, or restore the file `secret`.",

@@ -77,7 +77,7 @@ def _restore(database: Database, copy: Database) -> None:
         tables = API_KEYS, PROVIDERS, *_TOP_UPS
         if any(target.execute(select(each).limit(1)).first() for each in tables):
             raise ConfigurationError(
-                "The gateway's database already has API keys or providers, or top-ups.",
+                "The gateway's database is not empty: it has API keys, providers or top-ups.",
                 advice=f"Restore into a new database, or move {SQLITE_FILE} away first.",
             )
         _copy(source, target)
