@@ -235,7 +235,11 @@ class PaymentWorker:
         for each, code in await self._transfer(
             await self._within_mark_budget(going_back), decided_ns
         ):
-            self._wait(each, f"{self._route.target} cannot send the mark: {code.name}")
+            self._wait(
+                each,
+                f"{self._route.target} cannot send the transfer that marks the payment as "
+                f"returned: {code.name}",
+            )
 
     def _within_risk(self, payments: list[_Payment]) -> list[_Payment]:
         """Returns the payments that fit within `max_in_flight`, the limit on amounts paid but not

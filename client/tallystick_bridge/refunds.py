@@ -204,7 +204,7 @@ class Refunds:
         client, since_ns = self._here.client, self._here.time_of(paid_ns, self._there)
         (row,) = await client.confirmed.rows(HoldRow, [hold])
         if row is not None and row.is_open:
-            raise NotYet("its hold is not captured")
+            raise NotYet("its hold is still open")
         until_ns = since_ns + 2 * self._here.genesis.hold_max_lifetime_ns
         if row is not None:
             since_ns, until_ns = row.ended_at_ns, row.ended_at_ns + 1

@@ -316,7 +316,8 @@ async def open_route(settings: Settings, name: str, ledgers: dict[str, Ledger]) 
         netting = await there.client.netting.get(spare.unit)
         if netting is not None and all(each.account != route.spare for each in netting.members):
             raise InvalidArgument(
-                "must be a member of the unit's netting, or payments cannot be returned."
+                "must be a member of the unit's netting system; otherwise the relayer cannot "
+                "return payments."
             )
     if status.rules_version < _DESTINATIONS_SINCE:
         raise ConfigurationError(

@@ -298,7 +298,7 @@ async def test_refunds_find_their_way_back_once_in_proportion(scene):
     sequence = await scene.pay_by_hand(hold)
     await north.payments.refund(sequence, 100, signer=scene.payee.signer)  # before the capture
     (status,) = await read_status(scene.company.settings())
-    assert status.items[-1].state == "its hold is not captured"
+    assert status.items[-1].state == "its hold is still open"
     async with scene.agent(), scene.agent():
         await until(lambda: returned(15))
         for amount in (1, 9):  # the first alone is worth less than a cent
