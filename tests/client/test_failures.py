@@ -268,7 +268,7 @@ async def test_too_late_says_if_it_has_waited_for_room(market: Market, waited: b
     market.cluster.nodes[0].manners.extend([Manner.OVERLOADED] * waited)
     with pytest.raises(errors.TooLate) as caught:
         await market.client.submit(stored)
-    assert ("no capacity for it in time" in str(caught.value)) == waited
+    assert ("not accept the envelope in time" in str(caught.value)) == waited
 
 
 async def test_an_expired_envelope_is_told_the_same_way_each_time(market: Market) -> None:

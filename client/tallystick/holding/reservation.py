@@ -168,7 +168,9 @@ class Hold:
             LookupError: Another process created the hold.
         """
         if self._receipt is None:
-            raise LookupError("this hold has no receipt here, because another process created it")
+            raise LookupError(
+                "the hold's receipt is not available, because another process created the hold"
+            )
         return self._receipt
 
     @property
@@ -236,8 +238,8 @@ class Hold:
             )
         if require_amount(amount) < self._observed or not self._is_open:
             raise InvalidArgument(
-                "The observed amount is cumulative and must not decrease, and the hold must "
-                "still be open."
+                "Cannot observe this amount: it is below the previous one (amounts are "
+                "cumulative), or the hold is already closed."
             )
         self._observed = min(amount, self.maximum)  # charged even if this is cancelled below
         self._source = source

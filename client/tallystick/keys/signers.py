@@ -80,7 +80,8 @@ class Signers:
         principal = self.operator_of(signer.public_key)
         if principal is None:
             raise ConfigurationError(
-                "The key's principal is unknown, because it is not an operator key in the genesis.",
+                "The key's principal is unknown. It can be inferred only for operator keys in the "
+                "genesis.",
                 advice="Pass Signer(key, principal).",
             )
         return self.get(Signer(signer, principal, "operator"))

@@ -286,7 +286,8 @@ async def _read(fetch: _Fetch, known: _Update) -> _Update:
         history = history.extended(steps)
         if any(map(_is_proved_too_late, steps)):
             raise ProofError(
-                "the proof of a membership change uses a later checkpoint than the change's own"
+                "invalid proof of a membership change: it uses a checkpoint later than the one "
+                "for that change"
             )
         # entries longer than a proposal allows are dropped as malicious
         said = answer.addresses.items()

@@ -80,8 +80,8 @@ STATE_DEPENDENT_CODES: Final = frozenset({Code.ID_IN_FUTURE, Code.UNKNOWN_SIGNER
 # A node that is merely busy requests a delay well below this.
 _LONG_WAIT_S: Final = 5.0
 _NO_ROOM: Final = (
-    "The nodes had no capacity for it in time: they are overloaded, or its principal has reached "
-    "the ledger's limit on recent envelopes."
+    "The nodes did not accept the envelope in time: they are overloaded, or the signer's "
+    "principal has reached the ledger's limit on recent envelopes."
 )
 _UNKNOWN_ADVICE: Final = "Use a key that is registered and active, and check this machine's clock."
 # gRPC's text for an oversized message, on either side. Another node would fail the same way.

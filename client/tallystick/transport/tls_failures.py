@@ -18,7 +18,7 @@ class TlsFailure(Enum):
     """A reason to reject a node's certificate, with advice."""
 
     EXPIRED = (
-        "has a TLS certificate that has expired, or whose CA has",
+        "has a TLS certificate that has expired, or that was signed by an expired CA",
         "Check this machine's clock, or ask the node's operator to renew the certificate.",
     )
     NOT_YET_VALID = (

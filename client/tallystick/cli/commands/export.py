@@ -208,7 +208,8 @@ class _Job:
             bounds = self.period.from_ns, self.period.to_ns
             if not all(map(self._is_between_days, bounds)) and self._has_others(path):
                 raise InvalidArgument(
-                    f"{path} has records outside this period; overwriting it would split a day.",
+                    f"{path} has records outside this period, which would be lost if it were "
+                    "overwritten.",
                     advice="Export whole days, or choose another directory with --out.",
                 )
 
