@@ -102,7 +102,10 @@ class LedgerKeys:
         if saved.genesis != self.file.genesis:
             return f"{directory} belongs to another ledger."
         if member is None:
-            return f"{directory} is node {raft_id}, which is not a member at the end of the backup."
+            return (
+                f"{directory} belongs to node {raft_id}, which is not a member of the ledger at "
+                "the end of the backup."
+            )
         listed = (member.transport_identity, member.ledger_key, member.cosigner_key)
         if not is_pair or listed != (key, saved.member.ledger_key, saved.member.cosigner_key):
             return (

@@ -205,7 +205,7 @@ def test_two_founders_cannot_share_a_key(name: str) -> None:
     first, second = (json.loads(each.read_text()) for each in paths)
     paths[1].write_text(json.dumps(second | {name: first[name]}))
     error = error_of(f"prepare ledger {THREE} --request {paths[0]} --request {paths[1]}")
-    assert ("is not a key request" if name == "certificate" else "has a key of node 1") in error
+    assert ("is not a key request" if name == "certificate" else "that node 1 also uses") in error
 
 
 @pytest.mark.thorough

@@ -210,7 +210,7 @@ def _read_requests(paths: Sequence[Path], node_count: int) -> dict[int, KeyReque
         for other in requests.values():
             if request.keys & other.keys:
                 raise InvalidArgument(
-                    f"{path} has a key of node {other.raft_id}.",
+                    f"{path} contains a key that node {other.raft_id} also uses.",
                     advice="Each founder must run `tallystick node request` on their own host.",
                 )
         requests[request.raft_id] = request

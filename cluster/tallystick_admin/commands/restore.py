@@ -213,7 +213,7 @@ def _check_keys(found: Backup, paths: Sequence[Path]) -> str:
         copies += current or [path]
     if problems := _problems(found, copies):
         raise CommandFailed(
-            f"The backup is valid, but not all saved keys are. {' '.join(problems)}"
+            f"The backup is valid, but some key backups cannot be used. {' '.join(problems)}"
         )
     raft_ids = sorted({NodeConfig.load(each).raft_id for each in copies})
     return f"valid for {counted(len(raft_ids), 'node')}: {', '.join(map(str, raft_ids))}"
