@@ -137,7 +137,8 @@ class Membership:
         """
         if record.number != self.number + 1 or record.raft_id in self.gone:
             raise ProofError(
-                f"membership change {record.number} cannot follow membership {self.number}"
+                f"membership change {record.number} cannot follow membership {self.number}: it is "
+                "out of sequence, or its node was already removed"
             )
         others = self.others(record.raft_id).values()
         node = Member.of(record.raft_id, record.keys, record.role)

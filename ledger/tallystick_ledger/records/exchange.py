@@ -84,7 +84,7 @@ class SignedExchange(Packed):
         require(
             are_amounts,
             Code.ZERO_AMOUNT,
-            "an exchange quote's give, take and cap must be greater than zero",
+            "an exchange quote's `give`, `take` and `cap` amounts must be greater than zero",
         )
 
     @property

@@ -366,7 +366,11 @@ def _read_capture(data: BytesLike) -> tuple[BytesLike, int, bytes]:
 def _check_destination(destination: object, *, is_flat: bool) -> None:
     if not isinstance(destination, Destination):
         raise FieldError(f"destination must be a Destination, not {type(destination).__name__}")
-    require(is_flat, Code.BAD_FIELD, "only a flat hold can have a cross-ledger destination")
+    require(
+        is_flat,
+        Code.BAD_FIELD,
+        "a hold that is priced by usage cannot have a cross-ledger destination",
+    )
 
 
 def _without_hash(head: BytesLike) -> bytearray:

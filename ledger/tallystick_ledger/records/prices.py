@@ -83,7 +83,8 @@ class Card(Record):
         require(
             count <= limits.MAX_LENGTH_METERS,
             Code.BAD_FIELD,
-            f"too many length meters: {count}; the maximum is 16",
+            f"too many length meters (meters that count towards a request's length): {count}; the "
+            "maximum is 16",
         )
         check_names(self.length_meters)
 
@@ -110,7 +111,8 @@ class Card(Record):
         require(
             count <= limits.MAX_LENGTH_METERS,
             Code.BAD_FIELD,
-            f"too many length meters: {count}; the maximum is 16",
+            f"too many length meters (meters that count towards a request's length): {count}; the "
+            "maximum is 16",
         )
         require(
             cont_count == _card_conts(count),

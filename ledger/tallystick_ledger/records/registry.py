@@ -140,7 +140,7 @@ class Key(Record):
 
     def _check(self) -> None:
         if self.operation is KeyOperation.ADD:
-            why = "adding a key requires a scope other than NODE"
+            why = "adding a key requires a scope, which must not be NODE"
             require(self.scope in ADDABLE_SCOPES, Code.BAD_FIELD, why)
         else:
             require(
