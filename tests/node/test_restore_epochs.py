@@ -153,5 +153,5 @@ def test_a_node_does_not_start_with_a_restoration_that_nobody_decided(
     path.write_text(good.encode())
     assert NodeIdentity.load(layout.node_directory(1), 1).restorations == (good,)
     path.write_text(good.encode().replace("\n5\n", "\n4\n"))
-    with pytest.raises(WrongStoreError, match="invalid restorations"):
+    with pytest.raises(WrongStoreError, match="invalid restore decisions"):
         NodeIdentity.load(layout.node_directory(1), 1)

@@ -164,7 +164,7 @@ async def _fetch(peer: int, indexes: Sequence[int], ask: Ask) -> dict[int, bytes
         payloads[index] = await ask(peer, index)
         size_bytes += len(payloads[index])
         if size_bytes > SEGMENT_BYTES + MAX_FRAME_BYTES:
-            raise NoAnswerError("it sent more than a segment can contain")
+            raise NoAnswerError("its response exceeds the maximum size of a log segment")
     return payloads
 
 

@@ -136,7 +136,7 @@ def _decompress(file: IO[bytes]) -> bytes:
             return b""
         chunk += member.decompress(packed, CHUNK_BYTES + 1 - len(chunk))
         if len(chunk) > CHUNK_BYTES:
-            raise zlib.error("a chunk is too large")
+            raise zlib.error("a decompressed chunk is too large")
     file.seek(-len(member.unused_data), os.SEEK_CUR)
     return bytes(chunk)
 

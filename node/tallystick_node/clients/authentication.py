@@ -45,7 +45,8 @@ from tallystick_node.limits import MAX_READ_REQUEST_BYTES
 from tallystick_node.writing.verify import signature_holds
 
 _HINT: Final = (
-    f"sign this call with a registered key: metadata {METADATA_KEY}, format.md section 12"
+    "sign this call with a registered key, and send the read token in the gRPC metadata "
+    f"{METADATA_KEY} (see format.md section 12)"
 )
 # Replaces the error's own message, which contains a path on the node.
 _DAMAGED: Final = "this part of the log is damaged on this node: ask another node"

@@ -287,8 +287,8 @@ class LeaderEligibility:
             return False
         ahead_s = (id_time_ns - self._clock_ns()) / _NS_PER_S
         detail = (
-            f"client ids are {ahead_s:.1f} s ahead of this node's clock, but not of its peers' "
-            "clocks: this node is giving up leadership"
+            f"timestamps in clients' envelope ids are {ahead_s:.1f} s ahead of this node's clock, "
+            "but not of its peers' clocks: this node is giving up leadership"
         )
         self._complain(AlarmKind.WRONG_CLOCK, detail)
         self._act(self._hand_over)

@@ -58,7 +58,7 @@ class AcceptedConnection:
                 self._start(self._greet(message))
             else:
                 self._refuse(
-                    Refusal.BAD_FRAME, "received a frame before the hello was acknowledged"
+                    Refusal.BAD_FRAME, "received a frame before the handshake was complete"
                 )
         elif not message:
             self.link.send(VITALS_ANSWER + self._vitals())

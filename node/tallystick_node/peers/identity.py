@@ -255,7 +255,7 @@ def _read_restorations(directory: Path, genesis: Genesis) -> tuple[Note, ...]:
         notes = parse_all(path.read_text(encoding="utf-8"))
         check_all(notes, genesis)
     except ValueError as error:
-        raise WrongStoreError(f"invalid restorations in {path}: {error}") from error
+        raise WrongStoreError(f"invalid restore decisions in {path}: {error}") from error
     return notes
 
 

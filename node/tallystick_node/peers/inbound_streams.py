@@ -107,7 +107,10 @@ class InboundStreams:
         """
         peer = self.identify(certificate_pem)
         if hello is None or hello.raft_id != peer:
-            detail = f"the hello does not match the certificate, which belongs to node {peer}"
+            detail = (
+                "the handshake message does not match the certificate, which belongs to node "
+                f"{peer}"
+            )
             raise PeerRefusalError(Refusal.WRONG_NODE, detail)
         if hello.ledger_id != self.hello.ledger_id:
             raise self._lineage.refusal()
@@ -117,8 +120,9 @@ class InboundStreams:
                 _log.warning("peer rejected: unexpected incarnation", peer=peer)
             raise PeerRefusalError(
                 Refusal.INCARNATION,
-                f"node {peer} is known here with a different incarnation: its directory was wiped "
-                "or recreated, so it has lost its votes and acknowledged entries",
+                f"node {peer} is known here with a different incarnation (data directory id): its "
+                "directory was wiped or recreated, so it has lost its votes and acknowledged "
+                "entries",
             )
         return peer
 

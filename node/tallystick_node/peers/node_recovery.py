@@ -253,7 +253,10 @@ class Recoveries:
         known = {each: self._pins.pinned(each) for each in recovery.counting}
         known[self._identity.raft_id] = fingerprint(self._identity.incarnation)
         if known.pop(peer) == recovery.incarnations[peer]:
-            yield (f"the recovery does not give node {peer} a new incarnation")
+            yield (f"the recovery does not give node {peer} a new incarnation (data directory id)")
         for raft_id, incarnation in known.items():
             if incarnation not in {None, recovery.incarnations.get(raft_id)}:
-                yield (f"node {raft_id} is known here with a different incarnation")
+                yield (
+                    f"node {raft_id} is known here with a different incarnation (data directory "
+                    "id) than the recovery lists"
+                )

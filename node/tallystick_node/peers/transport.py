@@ -353,7 +353,8 @@ class PeerStream:
             )
         if not await self._pins.accepts(self.peer, hello.incarnation):
             raise _PeerMismatchError(
-                "the peer has a different incarnation: its directory was wiped or recreated"
+                "the peer has a different incarnation (data directory id): its directory was "
+                "wiped or recreated"
             )
 
     async def _use(self, way: OutboundConnection | GrpcStream) -> None:
