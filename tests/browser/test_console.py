@@ -12,6 +12,20 @@ from tests.gateway.processes import TALLYSTICK
 from tallystick_cluster.testing import running
 
 pytestmark = [pytest.mark.browser, pytest.mark.timeout(900)]
+# Finds amounts that are split across lines, and badges that stick out of their card.
+MISPLACED = """() => {
+    const right = each => each.getBoundingClientRect().right;
+    const isSplit = each => {
+        const text = document.createRange();
+        text.selectNodeContents(each);
+        const boxes = [...text.getClientRects()].filter(box => box.width);
+        return boxes.some(box => box.top >= boxes[0].bottom - 1);
+    };
+    const isClipped = each => right(each) > right(each.closest(".card, main")) + 1;
+    const all = selector => [...document.querySelectorAll(selector)];
+    const found = [...all("data").filter(isSplit), ...all(".badge").filter(isClipped)];
+    return found.map(each => each.innerText);
+}"""
 
 
 @pytest.fixture(scope="module")
@@ -145,6 +159,7 @@ def test_no_page_has_a_serious_accessibility_finding_or_is_wider_than_a_phone(br
             for variant in variants(page):
                 if page.evaluate("document.documentElement.scrollWidth > innerWidth"):
                     findings.append((name, variant, "overflow"))
+                findings += [(name, variant, text) for text in page.evaluate(MISPLACED)]
                 if variant in {"zh-CN-phone", "en-desktop"}:  # dark and light
                     violations = axe.run(page).response["violations"]
                     findings += [
