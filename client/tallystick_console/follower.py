@@ -86,6 +86,11 @@ class Follower:
             found |= {state, Agreement.BEHIND} if checked_at <= oldest else {state}
         return max(found, key=[*Agreement].index)
 
+    def is_current(self, accounts: Iterable[AccountId], since: float | None = None) -> bool:
+        """Waits for a comparison, and returns whether the sums are neither behind nor wrong."""
+        self.refresh(limits.LEDGER_DEADLINE_S)
+        return self.agreement(accounts, since) not in {Agreement.BEHIND, Agreement.DIFFERS}
+
     def _projection(self) -> Projection:
         if not hasattr(self._local, "projection"):
             self._local.projection = Projection(self._path, self._client.ledger_id)
@@ -99,7 +104,7 @@ class Follower:
     def _follow(self, account: AccountId, signer: Signer) -> None:
         projection, started_at = self._projection(), time.monotonic()
         try:
-            projection_sync.compare(self._client, projection, [account], signer)
+            compared = projection_sync.compare(self._client, projection, [account], signer)
         except AccessDenied:
             if signer is self._client.signer:
                 raise
@@ -107,7 +112,8 @@ class Follower:
         except (sqlite3.IntegrityError, ProjectionDamaged):  # a restored ledger reuses numbers
             state = Agreement.DIFFERS
         else:
-            agrees = reports.check(projection, account).agrees
+            # The stored check can be from a log time that a restored ledger has not yet reached.
+            agrees = not compared.differing and reports.check(projection, account).agrees
             state = Agreement.AGREES if agrees else Agreement.DIFFERS
         self._checks[account] = state, started_at
 

@@ -497,7 +497,8 @@ def test_no_refund_is_paid_while_the_projection_is_behind(shop):
 def test_a_slow_invoice_is_delivered_by_a_later_request(monkeypatch, tmp_path):
     monkeypatch.setattr(limits, "EXPORT_WAIT_S", 0)
     written, month = [Future(), Future()], Period(date.min, date.min, UTC)
-    follower = SimpleNamespace(refresh=str, submit=lambda *_, **__: written.pop())
+    monkeypatch.setattr(invoice, "check_exportable", lambda *_: None)
+    follower = SimpleNamespace(submit=lambda *_, **__: written.pop())
     console, first = SimpleNamespace(follower=follower), written[-1]
     visit = SimpleNamespace(
         month=lambda: month, who=SimpleNamespace(budget="login"), gettext=str, render=HTMLResponse
@@ -515,6 +516,7 @@ def test_a_login_has_few_exports_at_a_time(monkeypatch):
     monkeypatch.setattr(
         calls, "_filtered", lambda *_: (Period(date.min, date.min, UTC), None, None)
     )
+    monkeypatch.setattr(calls, "check_exportable", lambda *_: None)
     visit = SimpleNamespace(who=SimpleNamespace(budget="login"), gettext=str)
     running = [calls.calls_csv(None, visit) for _ in range(limits.MAX_EXPORTS_EACH)]
     with pytest.raises(PageError, match="other downloads"):

@@ -340,7 +340,8 @@ def charge(projection: Projection, selection: Selection, sequence: int) -> Charg
         found = _read(projection, selection, range(sequence, sequence + 1), 1)
         if not found:
             return None
-        related = Selection(selection.accounts, side=selection.side)
+        # After a restore, another provider's lost correction can cite the same number.
+        related = Selection(selection.accounts, side=selection.side, providers=[found[0].provider])
         corrections = _read(projection, related, range(sequence, LAST_NS), None, cited=sequence)
     return replace(found[0], corrections=tuple(reversed(corrections)))
 

@@ -29,7 +29,6 @@ from tallystick_console import limits
 from tallystick_console.call_details import CallReader, Details
 from tallystick_console.console import Console
 from tallystick_console.errors import PageError
-from tallystick_console.follower import Agreement
 from tallystick_console.pages.calls import ROLES, lines_of
 from tallystick_console.pages.forms import amount_field
 from tallystick_console.summaries import selection_of
@@ -97,7 +96,7 @@ def genesis(console: Console, visit: Visit) -> Response:
 
 @PAGES.post("/calls/{sequence}/dispute", Role.CUSTOMER, form_page=call)
 def dispute(console: Console, visit: Visit) -> Response:
-    charge, signer = _charge(console, visit), visit.payer.signer
+    charge, signer = _charge_of_form(console, visit), visit.payer.signer
     if signer is None:
         raise PageError(visit.gettext("The gateway holds no key of yours. Use the command."), 403)
     amount, reason = amount_field(console, visit, _rest(charge)), _reason(visit)
@@ -122,11 +121,10 @@ def refund(console: Console, visit: Visit) -> Response:
     form's remainder, so of simultaneous forms only one refunds, even at different replicas.
     """
     since, provider = time.monotonic(), AccountId(_charge(console, visit).provider)
-    console.follower.refresh(limits.LEDGER_DEADLINE_S)
-    if console.follower.agreement([provider], since) in {Agreement.BEHIND, Agreement.DIFFERS}:
+    if not console.follower.is_current([provider], since):
         message = visit.gettext("The console cannot check earlier refunds now. Try again shortly.")
         raise PageError(message, 503)
-    charge = _charge(console, visit)
+    charge = _charge_of_form(console, visit)
     shown = visit.number(visit.field("rest"), most=charge.total.charged)
     amount, reason, done = amount_field(console, visit, shown), _reason(visit), "refunded"
     if shown != _rest(charge):
@@ -194,6 +192,14 @@ def _charge(console: Console, visit: Visit) -> Charge:
     if found is None:
         raise visit.not_found()
     return found
+
+
+def _charge_of_form(console: Console, visit: Visit) -> Charge:
+    """Like `_charge`, but refuses a form whose call a restore has replaced with another."""
+    charge = _charge(console, visit)
+    if visit.field("charged_at") not in {"", str(charge.timestamp_ns)}:
+        raise PageError(visit.gettext("This number now belongs to another call."), 409)
+    return charge
 
 
 def _reader(console: Console, visit: Visit, charge: Charge) -> CallReader:

@@ -78,6 +78,7 @@ def calls(console: Console, visit: Visit) -> Response:
 @PAGES.get("/calls.csv", *ROLES)
 def calls_csv(console: Console, visit: Visit) -> Response:
     period, selection, _ = _filtered(console, visit)
+    check_exportable(console, visit)
     name, rows = f"calls-{period.first}-{period.last}.csv", _csv(console, visit, selection)
     with _EXPORTS_LOCK:
         running = [x for x, whose in _EXPORTS.items() if whose == visit.who.budget]
@@ -89,6 +90,13 @@ def calls_csv(console: Console, visit: Visit) -> Response:
         _EXPORTS[rows] = visit.who.budget
     headers = {"content-disposition": f'attachment; filename="{name}"'}
     return StreamingResponse(rows, headers=headers, media_type="text/csv")
+
+
+def check_exportable(console: Console, visit: Visit) -> None:
+    """Refuses an export of incomplete or wrong sums, because a file has no badge to say so."""
+    if not console.follower.is_current(console.visible_providers(visit.who)):
+        message = visit.gettext("Nothing can be exported until the totals agree with the ledger.")
+        raise PageError(message, 503)
 
 
 def lines_of(console: Console, viewer: Viewer, charges: list[Charge]) -> list[Line]:

@@ -24,6 +24,7 @@ from tallystick.statements.sqlite_projection import Projection
 from tallystick_console import limits
 from tallystick_console.console import Console
 from tallystick_console.errors import PageError
+from tallystick_console.pages.calls import check_exportable
 from tallystick_console.summaries import selection_of
 from tallystick_console.web.site import Pages, Period, Viewer, Visit
 from tallystick_gateway.logins import Role
@@ -46,7 +47,7 @@ _LOCK: Final = threading.Lock()
 @PAGES.get("/invoice.csv", Role.SELLER, Role.PROVIDER)
 def invoice(console: Console, visit: Visit) -> Response:
     period, viewer = visit.month(), visit.who
-    console.follower.refresh(limits.LEDGER_DEADLINE_S)
+    check_exportable(console, visit)
     with _LOCK:
         export, now = _EXPORTS.get(viewer.budget), time.monotonic()
         if export and export.period != period and not export.written.done():

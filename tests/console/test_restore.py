@@ -1,0 +1,87 @@
+"""A console that keeps its projection while the ledger is restored from an older backup."""
+
+import re
+import shutil
+import subprocess
+
+import pytest
+from tests.console.browsing import table
+from tests.console.conftest import eventually
+from tests.gateway.processes import TALLYSTICK
+
+from tallystick_cluster.layout import ClusterLayout
+from tallystick_cluster.manage import start_all, stop_nodes
+from tallystick_node.admin.key_backup import keep
+
+pytestmark = [pytest.mark.patient, pytest.mark.thorough]
+
+
+@pytest.fixture(scope="module", autouse=True)
+def no_commission():
+    """Collecting it would use sequence numbers at unpredictable times."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("tests.console.conftest.COMMISSION", "0")
+        yield
+
+
+def command(shop, *arguments) -> None:
+    subprocess.run([TALLYSTICK, *arguments], cwd=shop.hub.home, check=True)
+
+
+def advance(shop, to: int = 0) -> int:
+    """Uses up sequence numbers until `to` is the next one, and returns the next one."""
+    client = shop.hub.client
+    while (following := shop.run(client.status()).next_sequence) < to:
+        shop.run(client.accounts.open("USD", signer=shop.hub.issuer))
+    return following
+
+
+@pytest.fixture(scope="module")
+def reused(shop, tmp_path_factory):
+    """Returns a number that was ann's refunded call at lab-a, and is now bob's call at lab-b."""
+    keys = {name: shop.customer(name) for name in ("ann", "bob")}
+    for name, provider in (("ann", "lab-a"), ("bob", "lab-b")):  # a first call has more records
+        shop.call(keys[name], provider=provider)
+    backup, node = tmp_path_factory.mktemp("restore") / "backup", shop.hub.home / "node-1"
+    command(shop, "key", "add", "auditor", "--scope", "audit")
+    command(shop, "backup", backup, "-k", "auditor")
+    start = advance(shop, advance(shop) + 20)
+    number = shop.call(keys["ann"], provider="lab-a")
+    shop.run(shop.hub.client.payments.refund(number, 7, signer=shop.hub.labs["lab-a"].owner))
+    seller = shop.staff("seller")
+    eventually(lambda: len(table(seller.page("/calls"), "Calls")) == 4)
+    form = dict(re.findall(r'hidden" name="(\w+)" value="(\w+)"', seller.page(f"/calls/{number}")))
+
+    layout = ClusterLayout.open(shop.hub.home)
+    stop_nodes(layout)
+    keep(node)
+    shutil.rmtree(node)
+    command(shop, "restore", backup, "--decide", "--yes", "-k", "operator", node)
+    start_all(layout, 60)
+    eventually(lambda: "Differs from the ledger" in seller.get("/revenue").text)
+    advance(shop, start)
+    assert shop.call(keys["bob"], provider="lab-b") == number
+    return number, keys, form
+
+
+def test_a_call_does_not_show_the_refund_of_the_lost_call_with_its_number(shop, reused):
+    number, keys, _ = reused
+    page = shop.visit(keys["bob"]).page(f"/calls/{number}")
+    assert "0.000000007" not in re.sub("<[^>]*>", "", page)
+    assert shop.visit(keys["ann"]).get(f"/calls/{number}").status_code == 404
+
+
+@pytest.mark.usefixtures("reused")
+def test_nothing_is_exported_from_sums_that_differ(shop):
+    for path in ("/invoice.csv", "/calls.csv"):
+        assert shop.staff("seller").get(path).status_code == 503
+        assert shop.staff("provider", "lab-b").get(path).status_code == 200
+
+
+def test_the_form_of_a_lost_call_does_not_apply_to_the_new_one(shop, reused):
+    number, keys, form = reused
+    form = form | {"amount": "0.000000001", "rest": shop.hub.labs["lab-b"].cost()}
+    before, provider = shop.balance("bob"), shop.staff("provider", "lab-b")
+    assert provider.post(f"/calls/{number}/refund", **form).status_code == 409
+    assert shop.visit(keys["bob"]).post(f"/calls/{number}/dispute", **form).status_code == 409
+    assert shop.balance("bob") == before
