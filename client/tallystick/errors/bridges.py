@@ -25,7 +25,7 @@ class NoRoute(TallystickError):  # noqa: N818 - a public name
 
     def __init__(self, payee: str, reasons: Mapping[str, str]) -> None:
         why = "; ".join(f"{agent} {reason}" for agent, reason in reasons.items())
-        super().__init__(f"No route to {payee}: {why or 'the address book has no agent'}.")
+        super().__init__(f"No route to {payee}: {why or 'the address book has no relayer'}.")
         self.reasons = dict(reasons)
 
 
