@@ -58,7 +58,7 @@ pub mod kind {
     pub const CARD_PUBLISH: u16 = 0x0603;
     /// Sets money aside to subsidize a principal's charges.
     pub const GRANT: u16 = 0x0701;
-    /// Ends a grant and returns its unreserved funds.
+    /// Ends a grant and returns its unreserved funds to the sponsor.
     pub const CLAW_BACK: u16 = 0x0702;
     /// Declares that two principals are related parties, or no longer are.
     pub const RELATION: u16 = 0x0703;

@@ -1245,7 +1245,7 @@ impl Head for Principal {
     }
 }
 
-/// Ends a grant and returns its unreserved funds.
+/// Ends a grant and returns its unreserved funds to the sponsor.
 #[derive(Debug, Clone, Copy)]
 pub struct ClawBack {
     pub grant: Id16,

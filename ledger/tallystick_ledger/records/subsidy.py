@@ -126,7 +126,9 @@ class Grant(Record):
 
 @dataclass(frozen=True, slots=True)
 class ClawBack(Record):
-    """Ends a grant and returns its unreserved funds. Signed by the sponsor's OWNER.
+    """Ends a grant and returns its unreserved funds to the sponsor.
+
+    Signed by the sponsor's OWNER or, since rules version 2, by the grantee's.
 
     Attributes:
         grant: The grant's id.
