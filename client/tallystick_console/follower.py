@@ -108,7 +108,8 @@ class Follower:
         except AccessDenied:
             if signer is self._client.signer:
                 raise
-            state = Agreement.PARTIAL
+            differed = self.agreement([account]) is Agreement.DIFFERS
+            state = Agreement.DIFFERS if differed else Agreement.PARTIAL
         except (sqlite3.IntegrityError, ProjectionDamaged):  # a restored ledger reuses numbers
             state = Agreement.DIFFERS
         else:

@@ -9,7 +9,7 @@ import sqlite3
 import subprocess
 import sys
 import tomllib
-from concurrent.futures import Future, ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor, wait
 from contextlib import closing
 from dataclasses import dataclass, replace
 from datetime import UTC, date
@@ -494,12 +494,26 @@ def test_no_refund_is_paid_while_the_projection_is_behind(shop):
     assert seller.post(f"/calls/{number}/refund", **form).status_code == 303
 
 
+def test_an_export_waits_for_a_projection_that_is_behind(shop):
+    key = shop.customer("exporter")
+    visitor = shop.visit(key)
+    path = shop.settings.directory / FILE_NAME
+    with closing(sqlite3.connect(path)) as projection, ThreadPoolExecutor() as pool:
+        projection.execute("BEGIN IMMEDIATE")  # stops the follower
+        assert shop.chat(key).is_success
+        eventually(lambda: visitor.get("/calls.csv").status_code == 503)
+        export = pool.submit(visitor.get, "/calls.csv", model="m-small")
+        wait([export], 4 * limits.FRESH_WAIT_S)  # longer than a page would wait
+        projection.rollback()
+    assert len(rows_of(export.result())) == 1
+
+
 def test_a_slow_invoice_is_delivered_by_a_later_request(monkeypatch, tmp_path):
     monkeypatch.setattr(limits, "EXPORT_WAIT_S", 0)
     written, month = [Future(), Future()], Period(date.min, date.min, UTC)
     monkeypatch.setattr(invoice, "check_exportable", lambda *_: None)
     follower = SimpleNamespace(submit=lambda *_, **__: written.pop())
-    console, first = SimpleNamespace(follower=follower), written[-1]
+    console, first = SimpleNamespace(follower=follower, visible_providers=id), written[-1]
     visit = SimpleNamespace(
         month=lambda: month, who=SimpleNamespace(budget="login"), gettext=str, render=HTMLResponse
     )
@@ -514,9 +528,8 @@ def test_a_slow_invoice_is_delivered_by_a_later_request(monkeypatch, tmp_path):
 
 def test_a_login_has_few_exports_at_a_time(monkeypatch):
     monkeypatch.setattr(
-        calls, "_filtered", lambda *_: (Period(date.min, date.min, UTC), None, None)
+        calls, "_filtered", lambda *_, **__: (Period(date.min, date.min, UTC), None, None)
     )
-    monkeypatch.setattr(calls, "check_exportable", lambda *_: None)
     visit = SimpleNamespace(who=SimpleNamespace(budget="login"), gettext=str)
     running = [calls.calls_csv(None, visit) for _ in range(limits.MAX_EXPORTS_EACH)]
     with pytest.raises(PageError, match="other downloads"):

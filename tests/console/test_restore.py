@@ -2,7 +2,9 @@
 
 import re
 import shutil
+import sqlite3
 import subprocess
+from contextlib import closing
 
 import pytest
 from tests.console.browsing import table
@@ -11,6 +13,7 @@ from tests.gateway.processes import TALLYSTICK
 
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.manage import start_all, stop_nodes
+from tallystick_console.follower import FILE_NAME
 from tallystick_node.admin.key_backup import keep
 
 pytestmark = [pytest.mark.patient, pytest.mark.thorough]
@@ -36,6 +39,10 @@ def advance(shop, to: int = 0) -> int:
     return following
 
 
+def form_of(visitor, number: int) -> dict[str, str]:
+    return dict(re.findall(r'hidden" name="(\w+)" value="(\w+)"', visitor.page(f"/calls/{number}")))
+
+
 @pytest.fixture(scope="module")
 def reused(shop, tmp_path_factory):
     """Returns a number that was ann's refunded call at lab-a, and is now bob's call at lab-b."""
@@ -50,7 +57,10 @@ def reused(shop, tmp_path_factory):
     shop.run(shop.hub.client.payments.refund(number, 7, signer=shop.hub.labs["lab-a"].owner))
     seller = shop.staff("seller")
     eventually(lambda: len(table(seller.page("/calls"), "Calls")) == 4)
-    form = dict(re.findall(r'hidden" name="(\w+)" value="(\w+)"', seller.page(f"/calls/{number}")))
+    forms = {
+        "refund": form_of(seller, number),
+        "dispute": form_of(shop.visit(keys["ann"]), number),
+    }
 
     layout = ClusterLayout.open(shop.hub.home)
     stop_nodes(layout)
@@ -61,7 +71,7 @@ def reused(shop, tmp_path_factory):
     eventually(lambda: "Differs from the ledger" in seller.get("/revenue").text)
     advance(shop, start)
     assert shop.call(keys["bob"], provider="lab-b") == number
-    return number, keys, form
+    return number, keys, forms
 
 
 def test_a_call_does_not_show_the_refund_of_the_lost_call_with_its_number(shop, reused):
@@ -71,17 +81,38 @@ def test_a_call_does_not_show_the_refund_of_the_lost_call_with_its_number(shop, 
     assert shop.visit(keys["ann"]).get(f"/calls/{number}").status_code == 404
 
 
-@pytest.mark.usefixtures("reused")
-def test_nothing_is_exported_from_sums_that_differ(shop):
+def test_the_seller_sees_the_new_call(shop, reused):
+    assert "lab-b" in shop.staff("seller").page(f"/calls/{reused[0]}")
+
+
+def test_nothing_is_exported_from_sums_that_differ(shop, reused):
     for path in ("/invoice.csv", "/calls.csv"):
         assert shop.staff("seller").get(path).status_code == 503
         assert shop.staff("provider", "lab-b").get(path).status_code == 200
+    for visitor in (shop.staff("seller"), shop.visit(reused[1]["bob"])):
+        assert visitor.get("/calls.csv", provider="lab-a").status_code == 503
+        assert visitor.get("/calls.csv", provider="lab-b").status_code == 200
 
 
-def test_the_form_of_a_lost_call_does_not_apply_to_the_new_one(shop, reused):
-    number, keys, form = reused
-    form = form | {"amount": "0.000000001", "rest": shop.hub.labs["lab-b"].cost()}
-    before, provider = shop.balance("bob"), shop.staff("provider", "lab-b")
-    assert provider.post(f"/calls/{number}/refund", **form).status_code == 409
-    assert shop.visit(keys["bob"]).post(f"/calls/{number}/dispute", **form).status_code == 409
+@pytest.mark.parametrize("is_behind", [False, True])
+def test_the_form_of_a_lost_call_does_not_apply_to_the_new_one(shop, reused, is_behind):
+    number, keys, forms = reused
+    changed = {"amount": "0.000000001", "rest": shop.hub.labs["lab-b"].cost()}
+    before = shop.balance("bob")
+    visitors = {"refund": shop.staff("provider", "lab-b"), "dispute": shop.visit(keys["bob"])}
+    with closing(sqlite3.connect(shop.settings.directory / FILE_NAME)) as projection:
+        if is_behind:
+            projection.execute("BEGIN IMMEDIATE")  # stops the follower
+        for action, visitor in visitors.items():
+            response = visitor.post(f"/calls/{number}/{action}", **forms[action] | changed)
+            assert response.status_code == 409
+            assert f'value="{changed["amount"]}"' not in response.text
     assert shop.balance("bob") == before
+
+
+@pytest.mark.usefixtures("reused")
+def test_sums_still_differ_after_their_provider_has_left(shop):
+    lab, seller = shop.hub.labs["lab-a"], shop.staff("seller")
+    revoked = lab.file.signer(lab.file.meter_key).public_key
+    shop.run(shop.hub.client.keys.revoke(revoked, signer=lab.owner))
+    assert seller.get("/calls.csv").status_code == 503

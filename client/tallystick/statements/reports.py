@@ -340,10 +340,11 @@ def charge(projection: Projection, selection: Selection, sequence: int) -> Charg
         found = _read(projection, selection, range(sequence, sequence + 1), 1)
         if not found:
             return None
-        # After a restore, another provider's lost correction can cite the same number.
-        related = Selection(selection.accounts, side=selection.side, providers=[found[0].provider])
+        # After a restore, another provider's lost charge and corrections can have the same number.
+        newest = max(found, key=lambda each: each.timestamp_ns)
+        related = Selection(selection.accounts, side=selection.side, providers=[newest.provider])
         corrections = _read(projection, related, range(sequence, LAST_NS), None, cited=sequence)
-    return replace(found[0], corrections=tuple(reversed(corrections)))
+    return replace(newest, corrections=tuple(reversed(corrections)))
 
 
 def check(projection: Projection, account: AccountId) -> Check:

@@ -120,7 +120,7 @@ def refund(console: Console, visit: Visit) -> Response:
     """Refunds only if nothing was refunded since the form was shown. The idempotency key has the
     form's remainder, so of simultaneous forms only one refunds, even at different replicas.
     """
-    since, provider = time.monotonic(), AccountId(_charge(console, visit).provider)
+    since, provider = time.monotonic(), AccountId(_charge_of_form(console, visit).provider)
     if not console.follower.is_current([provider], since):
         message = visit.gettext("The console cannot check earlier refunds now. Try again shortly.")
         raise PageError(message, 503)

@@ -4,13 +4,14 @@ import csv
 import inspect
 import io
 import threading
-from collections.abc import Generator, Hashable
+from collections.abc import Generator, Hashable, Iterable
 from dataclasses import dataclass, replace
 from typing import Final
 from weakref import WeakKeyDictionary
 
 from starlette.responses import Response, StreamingResponse
 
+from tallystick import AccountId
 from tallystick.statements import reports
 from tallystick.statements.reports import Charge, Dimension, EntryKind, Selection
 from tallystick.texts.escaping import for_csv
@@ -77,8 +78,7 @@ def calls(console: Console, visit: Visit) -> Response:
 
 @PAGES.get("/calls.csv", *ROLES)
 def calls_csv(console: Console, visit: Visit) -> Response:
-    period, selection, _ = _filtered(console, visit)
-    check_exportable(console, visit)
+    period, selection, _ = _filtered(console, visit, is_export=True)
     name, rows = f"calls-{period.first}-{period.last}.csv", _csv(console, visit, selection)
     with _EXPORTS_LOCK:
         running = [x for x, whose in _EXPORTS.items() if whose == visit.who.budget]
@@ -92,9 +92,9 @@ def calls_csv(console: Console, visit: Visit) -> Response:
     return StreamingResponse(rows, headers=headers, media_type="text/csv")
 
 
-def check_exportable(console: Console, visit: Visit) -> None:
+def check_exportable(console: Console, visit: Visit, accounts: Iterable[AccountId]) -> None:
     """Refuses an export of incomplete or wrong sums, because a file has no badge to say so."""
-    if not console.follower.is_current(console.visible_providers(visit.who)):
+    if not console.follower.is_current(accounts):
         message = visit.gettext("Nothing can be exported until the totals agree with the ledger.")
         raise PageError(message, 503)
 
@@ -117,7 +117,9 @@ def lines_of(console: Console, viewer: Viewer, charges: list[Charge]) -> list[Li
     ]
 
 
-def _filtered(console: Console, visit: Visit) -> tuple[Period, Selection, Summary]:
+def _filtered(
+    console: Console, visit: Visit, *, is_export: bool = False
+) -> tuple[Period, Selection, Summary]:
     """Narrows the viewer's charges by the query. Also returns their sums for all models."""
     first = visit.day(visit.query("from"), visit.today.replace(day=1))
     period = Period(first, visit.day(visit.query("to"), max(first, visit.today)), visit.site.zone)
@@ -132,6 +134,8 @@ def _filtered(console: Console, visit: Visit) -> tuple[Period, Selection, Summar
         selection = replace(selection, end_users=[x for x in selection.end_users if x.hex() == key])
     if (customer := visit.query("customer")) and selection.customers is None:
         selection = replace(selection, customers=[*filter(None, [account_of(customer)])])
+    if is_export:
+        check_exportable(console, visit, selection.accounts)
     by, model = (Dimension.MODEL, Dimension.PROVIDER), visit.query("model")
     sums = console.follower.read(lambda x: reports.sums(x, selection, *by))
     sales = summarize(console, sums).without_commission(console.account)
