@@ -57,10 +57,10 @@ def reused(shop, tmp_path_factory):
     shop.run(shop.hub.client.payments.refund(number, 7, signer=shop.hub.labs["lab-a"].owner))
     seller = shop.staff("seller")
     eventually(lambda: len(table(seller.page("/calls"), "Calls")) == 4)
-    forms = {
-        "refund": form_of(seller, number),
-        "dispute": form_of(shop.visit(keys["ann"]), number),
-    }
+    ann = shop.visit(keys["ann"])
+    forms = {"refund": form_of(seller, number), "dispute": form_of(ann, number)}
+    assert ann.post(f"/calls/{number}/dispute", amount="0.000000001").status_code == 303
+    forms["answer"] = form_of(seller, number)
 
     layout = ClusterLayout.open(shop.hub.home)
     stop_nodes(layout)
@@ -99,7 +99,11 @@ def test_the_form_of_a_lost_call_does_not_apply_to_the_new_one(shop, reused, is_
     number, keys, forms = reused
     changed = {"amount": "0.000000001", "rest": shop.hub.labs["lab-b"].cost()}
     before = shop.balance("bob")
-    visitors = {"refund": shop.staff("provider", "lab-b"), "dispute": shop.visit(keys["bob"])}
+    visitors = {
+        "refund": shop.staff("provider", "lab-b"),
+        "dispute": shop.visit(keys["bob"]),
+        "answer": shop.staff("seller"),
+    }
     with closing(sqlite3.connect(shop.settings.directory / FILE_NAME)) as projection:
         if is_behind:
             projection.execute("BEGIN IMMEDIATE")  # stops the follower

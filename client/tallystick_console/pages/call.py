@@ -147,7 +147,7 @@ def refund(console: Console, visit: Visit) -> Response:
 
 @PAGES.post("/calls/{sequence}/answer", *_PAYEES, form_page=call)
 def answer(console: Console, visit: Visit) -> Response:
-    reader = _reader(console, visit, _charge(console, visit))
+    reader = _reader(console, visit, _charge_of_form(console, visit))
     sequence, row = reader.charge.sequence, reader.dispute()
     if not row or str(row.opened_at_ns) != visit.field("opened") or row.answered_at_ns:
         raise PageError(visit.gettext("This dispute has been answered, or has lapsed."), 409)
