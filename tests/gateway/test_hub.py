@@ -237,9 +237,9 @@ async def test_a_provider_is_added_only_if_the_hub_can_charge_and_collect(place)
     await hub.client.keys.add(reader, Scope.READ, signer=a.owner)
     for change, said in (
         ({"fee_card": None}, "commission of 2.50 %"),
-        ({"meter_key": reader.seed.hex()}, "no valid METER key"),
-        ({"meter_key": a.owner.key.seed.hex()}, "no valid METER key"),
-        ({"meter_key": b.file.meter_key}, "no valid METER key"),
+        ({"meter_key": reader.seed.hex()}, "not a valid METER key"),
+        ({"meter_key": a.owner.key.seed.hex()}, "not a valid METER key"),
+        ({"meter_key": b.file.meter_key}, "not a valid METER key"),
         ({"account": b.file.account}, "does not belong to it"),
         ({"name": "lab-b"}, "already exists"),
         ({"name": "default"}, "own provider"),
