@@ -10,7 +10,7 @@ from tallystick_cluster.manage import log_tail, node_states, process_of, start_n
 from tallystick_cluster.node_status import POLL_S
 from tallystick_node.consensus.stale_replica import votes_again
 from tallystick_node.peers.identity import DATABASE_DIRECTORY
-from tallystick_node.storage.disk_space import RESERVE_FILE
+from tallystick_node.storage.disk_space import RESERVE_FILE, total_bytes
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,11 +45,7 @@ def catch_up(
         on_copied(copied, max((each.commit_index for each in there), default=0))
         if own is not None and votes_again(directory):
             files = (directory / DATABASE_DIRECTORY).rglob("*")
-            size_bytes = sum(
-                each.stat().st_size
-                for each in files
-                if each.is_file() and each.name != RESERVE_FILE
-            )
-            return CaughtUp(len(there), copied, size_bytes)
+            data = (each for each in files if each.is_file() and each.name != RESERVE_FILE)
+            return CaughtUp(len(there), copied, total_bytes(data))
         time.sleep(POLL_S)
     raise NodeFailedError(f"node {raft_id} exited: {log_tail(layout, raft_id)}")

@@ -143,6 +143,12 @@ def test_two_processes_cannot_share_a_store(tmp_path: Path) -> None:
     store = new_store(tmp_path)
     with pytest.raises(StartRefusedError):
         Store.open(tmp_path, OWNER)
+    # The first process may delete a WAL file after the second has listed it.
+    deleted = tmp_path / "rocks" / "deleted.log"
+    deleted.symlink_to("nowhere")
+    with pytest.raises(StartRefusedError):
+        Store.open(tmp_path, OWNER)
+    deleted.unlink()
     store.close()
     Store.open(tmp_path, OWNER).close()
 

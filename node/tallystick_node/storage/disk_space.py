@@ -18,7 +18,7 @@ grows with the memtables, and is deleted when a starting or running node needs t
 
 import contextlib
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from enum import IntEnum
 from pathlib import Path
 from typing import Final
@@ -85,8 +85,7 @@ class DiskSpace:
 
     def reserve_bytes(self) -> int:
         """Returns the size of the reserve file, or 0 if there is none."""
-        path = self._directory / RESERVE_FILE
-        return path.stat().st_size if path.exists() else 0
+        return total_bytes([self._directory / RESERVE_FILE])
 
     def release_reserve(self) -> None:
         (self._directory / RESERVE_FILE).unlink(missing_ok=True)
@@ -99,6 +98,15 @@ def make_room_to_open(directory: Path, log_bytes: int) -> None:
     """
     if _free_bytes(directory) < log_bytes + RESERVE_STEP_BYTES:
         (directory / RESERVE_FILE).unlink(missing_ok=True)
+
+
+def total_bytes(files: Iterable[Path]) -> int:
+    """Returns the total size of files, skipping any that a running node has deleted meanwhile."""
+    total = 0
+    for path in files:
+        with contextlib.suppress(FileNotFoundError):
+            total += path.stat().st_size
+    return total
 
 
 def _free_bytes(directory: Path | str) -> int:

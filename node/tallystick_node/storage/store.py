@@ -35,7 +35,7 @@ from tallystick_node.fatal_errors import fatal
 from tallystick_node.limits import WRITE_TURNS
 from tallystick_node.storage.database import Database
 from tallystick_node.storage.derived_rows import APPLIED_KEY, DerivedRows
-from tallystick_node.storage.disk_space import DiskSpace, make_room_to_open
+from tallystick_node.storage.disk_space import DiskSpace, make_room_to_open, total_bytes
 from tallystick_node.storage.history import HistoryRows
 from tallystick_node.storage.indexes import clear_rebuild_marker, must_rebuild
 from tallystick_node.storage.log import STATE_KEY, LogRows, check_log
@@ -167,8 +167,7 @@ class Store(LogRows, DerivedRows, HistoryRows):
             StartRefusedError: RocksDB cannot open it, for example because it is locked.
         """
         mark = SyncMark.open(directory)
-        logs = (directory / _DATABASE).glob("*.log")
-        make_room_to_open(directory, sum(path.stat().st_size for path in logs))
+        make_room_to_open(directory, total_bytes((directory / _DATABASE).glob("*.log")))
         turn = (owner.raft_id - 1) % WRITE_TURNS
         rows = _open_database(database, directory / _DATABASE, mark, turn)
         try:
