@@ -8,8 +8,10 @@ import pytest
 from tests.cluster.nodes import Nodes, until
 from typer.testing import CliRunner
 
+from tallystick import Client
 from tallystick.cli import app
 from tallystick.profile import write_profile
+from tallystick.reading.membership import MembershipTracker
 from tallystick_cluster import pki
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.manage import kill_node, stop_nodes
@@ -99,6 +101,47 @@ def test_a_cluster_forgets_nodes_that_joined_after_the_backup(home: Path, tmp_pa
     run("node", "admit", joined["file"], joined["fingerprint"])
     complete(fifth)
     assert NodeIdentity.load(fifth, 5).lineage == NodeIdentity.load(lost[0], 1).lineage
+
+
+def test_a_restore_counts_the_voters_that_the_client_cannot_reach(
+    changeable: Nodes, home: Path, tmp_path: Path
+) -> None:
+    """The profile has one endpoint, as with a load balancer."""
+    backup, profile = tmp_path / "backup", home / "tallystick.toml"
+    run("backup", backup, "-k", "auditor")
+    profile.unlink()
+    write_profile(profile, endpoints=(changeable.address(3),), key="keys/operator.key")
+    decide = ("restore", backup, "--decide", "--yes", "-k", "operator")
+    until(lambda: all(each.connected for each in changeable.must_say(3).peers), "3 is connected")
+    assert "Cannot restore a running ledger: it still has 3 nodes" in refused(*decide)
+    lose(home, 1)
+    assert "Cannot restore a running ledger: it still has 2 nodes" in refused(*decide)
+    assert not Backup(backup).restorations
+    lose(home, 2)
+    assert "Restore approved" in run(*decide)
+
+
+def test_a_restore_counts_a_new_voter_whose_address_is_unknown(
+    home: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A client uses a voter's address only after it has met the voter there."""
+    backup, meet = tmp_path / "backup", MembershipTracker._meet
+
+    async def meet_founders(self, raft_id, address):
+        return None if raft_id == 4 else await meet(self, raft_id, address)
+
+    def voters() -> frozenset[int]:
+        with Client.from_profile(home) as client:
+            client.proofs.members()
+            return client.node_history.newest.voters
+
+    monkeypatch.setattr(MembershipTracker, "_meet", meet_founders)
+    run("backup", backup, "-k", "auditor")
+    run("cluster", "add")
+    until(lambda: 4 in voters(), "the client knows of the new voter")
+    lose(home, 1)
+    refusal = refused("restore", backup, "--decide", "--yes", "-k", "operator")
+    assert "Cannot restore a running ledger: it still has 3 nodes" in refusal
 
 
 def test_saved_keys_are_usable_after_a_ca_rotation(home: Path, tmp_path: Path) -> None:

@@ -359,7 +359,11 @@ def _operator(
 
 
 def _require_ledger_down(found: Backup, key: SigningKey, profile: Path | None) -> None:
-    """Raises `InvalidArgument` if a majority of the ledger's current voters is still running."""
+    """Raises `InvalidArgument` if a majority of the ledger's current voters is still running.
+
+    The peers that a responding node is connected to count too, because the client may not reach
+    every voter: one may have just joined, be slow, or be behind a load balancer.
+    """
     membership = found.contents.membership(found.genesis)
     try:
         with Client.from_profile(profile, key=Signer(key, PrincipalId(NO_ID))) as client:
@@ -370,10 +374,12 @@ def _require_ledger_down(found: Backup, key: SigningKey, profile: Path | None) -
             is_it = client.ledger_id == found.genesis.ledger_id
     except TallystickError:
         return  # no profile, or no node is reachable
-    answering = {each.raft_id for each in nodes} - membership.learners - membership.gone.keys()
-    if is_it and len(answering) >= membership.majority:
+    connected = {peer.raft_id for each in nodes for peer in each.peers if peer.connected}
+    running = {each.raft_id for each in nodes} | connected
+    voters = running - membership.learners - membership.gone.keys()
+    if is_it and len(voters) >= membership.majority:
         raise InvalidArgument(
-            f"Cannot restore a running ledger: {counted(len(answering), 'node')} responded.",
+            f"Cannot restore a running ledger: it still has {counted(len(voters), 'node')}.",
             advice="To recover individual nodes, use `tallystick node recover`. To test a "
             "backup, use another machine without this profile.",
         )
