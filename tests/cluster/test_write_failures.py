@@ -12,6 +12,7 @@ from tests.cluster.disk_scenarios import Break, all_fail, follower_fails, leader
 from tests.cluster.nodes import Nodes
 
 from tallystick_node.peers.identity import DATABASE_DIRECTORY
+from tallystick_node.storage.disk_space import total_bytes
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 
@@ -19,7 +20,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 def _stop_growth(nodes: Nodes, raft_id: int) -> None:
     """Limits the node's files to the current size of its write-ahead log."""
     rocks = nodes.directory(raft_id) / DATABASE_DIRECTORY / "rocks"
-    longest = max(path.stat().st_size for path in rocks.glob("*.log"))
+    longest = max(total_bytes([path]) for path in rocks.glob("*.log"))
     assert longest > 100_000  # the node's own log messages must still fit
     resource.prlimit(nodes.pid(raft_id), resource.RLIMIT_FSIZE, (longest, longest))
 

@@ -21,6 +21,7 @@ from tests.node.store_tools import cut as shorten
 
 from tallystick_node.errors import DamagedLogError
 from tallystick_node.storage import HardState, LogEntry, Store
+from tallystick_node.storage.disk_space import total_bytes
 from tallystick_node.storage.row_encoding import index_key
 from tallystick_node.storage.segments import Segment
 
@@ -134,8 +135,7 @@ def test_room_of_sealed_rows_is_given_back(tmp_path: Path) -> None:
     store.free_rows(min_bytes=0)
     store.free_rows(min_bytes=0)  # nothing is left to do
     assert store._database.log.get(index_key(30)) is None
-    size = sum(path.stat().st_size for path in (tmp_path / "rocks").glob("*.sst"))
-    assert size < 6_000_000
+    assert total_bytes((tmp_path / "rocks").glob("*.sst")) < 6_000_000
     assert store.payload(31) == kept
     store = reopen(store, tmp_path)
     assert len([*store.payloads(1, 41)]) == 40

@@ -11,13 +11,14 @@ from tests.node.store_tools import OWNER, append, entry, leave_uncompressed, new
 
 from tallystick_node.applying.apply import apply_entry
 from tallystick_node.storage import LogEntry, Store
+from tallystick_node.storage.disk_space import total_bytes
 
 MAX_PAYMENT_BYTES = 300
 CALLERS, BLOCKS = 64, 40
 
 
 def tables_bytes(directory: Path) -> int:
-    return sum(path.stat().st_size for path in directory.glob("rocks/*.sst"))
+    return total_bytes(directory.glob("rocks/*.sst"))
 
 
 def test_a_small_payment_takes_little_disk(tmp_path: Path) -> None:
