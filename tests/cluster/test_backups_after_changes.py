@@ -2,6 +2,7 @@
 
 import json
 import shutil
+import socket
 from pathlib import Path
 
 import pytest
@@ -12,6 +13,7 @@ from tallystick import Client
 from tallystick.cli import app
 from tallystick.profile import write_profile
 from tallystick.reading.membership import MembershipTracker
+from tallystick.transport.nodes import Node, NotConnected
 from tallystick_cluster import pki
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.manage import kill_node, stop_nodes
@@ -103,45 +105,91 @@ def test_a_cluster_forgets_nodes_that_joined_after_the_backup(home: Path, tmp_pa
     assert NodeIdentity.load(fifth, 5).lineage == NodeIdentity.load(lost[0], 1).lineage
 
 
-def test_a_restore_counts_the_voters_that_the_client_cannot_reach(
+def decide_for(backup: Path) -> tuple[object, ...]:
+    """Makes a backup, and returns the command that approves its restore."""
+    run("backup", backup, "-k", "auditor")
+    return ("restore", backup, "--decide", "--yes", "-k", "operator")
+
+
+def use_endpoint(home: Path, endpoint: str) -> None:
+    (home / "tallystick.toml").unlink()
+    write_profile(home / "tallystick.toml", endpoints=(endpoint,), key="keys/operator.key")
+
+
+def await_peers(nodes: Nodes, raft_id: int) -> None:
+    until(lambda: all(x.connected for x in nodes.must_say(raft_id).peers), "peers are connected")
+
+
+def add_voter(nodes: Nodes) -> None:
+    """Adds node 4, and waits until the profile and node 3 know it."""
+
+    def voters() -> frozenset[int]:
+        with Client.from_profile(nodes.layout.directory) as client:
+            client.proofs.members()
+            return client.node_history.newest.voters
+
+    run("cluster", "add")
+    until(lambda: 4 in voters(), "the client knows of the new voter")
+    await_peers(nodes, 3)
+
+
+def test_a_restore_counts_the_voters_behind_a_single_endpoint(
     changeable: Nodes, home: Path, tmp_path: Path
 ) -> None:
-    """The profile has one endpoint, as with a load balancer."""
-    backup, profile = tmp_path / "backup", home / "tallystick.toml"
-    run("backup", backup, "-k", "auditor")
-    profile.unlink()
-    write_profile(profile, endpoints=(changeable.address(3),), key="keys/operator.key")
-    decide = ("restore", backup, "--decide", "--yes", "-k", "operator")
-    until(lambda: all(each.connected for each in changeable.must_say(3).peers), "3 is connected")
+    decide = decide_for(tmp_path / "backup")
+    use_endpoint(home, changeable.address(3))
+    await_peers(changeable, 3)
     assert "Cannot restore a running ledger: it still has 3 nodes" in refused(*decide)
     lose(home, 1)
     assert "Cannot restore a running ledger: it still has 2 nodes" in refused(*decide)
-    assert not Backup(backup).restorations
+    assert not Backup(tmp_path / "backup").restorations
     lose(home, 2)
     assert "Restore approved" in run(*decide)
 
 
 def test_a_restore_counts_a_new_voter_whose_address_is_unknown(
-    home: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    changeable: Nodes, home: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A client uses a voter's address only after it has met the voter there."""
-    backup, meet = tmp_path / "backup", MembershipTracker._meet
+    meet = MembershipTracker._meet
 
     async def meet_founders(self, raft_id, address):
         return None if raft_id == 4 else await meet(self, raft_id, address)
 
-    def voters() -> frozenset[int]:
-        with Client.from_profile(home) as client:
-            client.proofs.members()
-            return client.node_history.newest.voters
-
     monkeypatch.setattr(MembershipTracker, "_meet", meet_founders)
-    run("backup", backup, "-k", "auditor")
-    run("cluster", "add")
-    until(lambda: 4 in voters(), "the client knows of the new voter")
+    decide = decide_for(tmp_path / "backup")
+    add_voter(changeable)
     lose(home, 1)
-    refusal = refused("restore", backup, "--decide", "--yes", "-k", "operator")
-    assert "Cannot restore a running ledger: it still has 3 nodes" in refusal
+    assert "Cannot restore a running ledger: it still has 3 nodes" in refused(*decide)
+
+
+def test_a_restore_asks_the_profiles_endpoint_if_saved_addresses_fail(
+    changeable: Nodes, home: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """As for a profile that has moved to a network from which only a load balancer is reachable."""
+    connect, balancer = Node.connect, changeable.address(3).replace("127.0.0.1", "localhost")
+
+    async def connect_to_balancer(self, *args, **options):
+        if self.address != balancer:
+            raise NotConnected(f"no route to {self.address}")
+        await connect(self, *args, **options)
+
+    decide = decide_for(tmp_path / "backup")
+    add_voter(changeable)
+    use_endpoint(home, balancer)
+    monkeypatch.setattr(Node, "connect", connect_to_balancer)
+    assert "Cannot restore a running ledger: it still has 4 nodes" in refused(*decide)
+
+
+def test_a_restore_uses_the_current_majority_if_lost_machines_are_silent(
+    changeable: Nodes, home: Path, tmp_path: Path
+) -> None:
+    decide = decide_for(tmp_path / "backup")
+    add_voter(changeable)
+    lose(home, 1, 2)
+    first, second = (("127.0.0.1", int(changeable.address(x).split(":")[1])) for x in (1, 2))
+    with socket.create_server(first), socket.create_server(second):  # these never respond
+        assert "Restore approved" in run(*decide)
 
 
 def test_saved_keys_are_usable_after_a_ca_rotation(home: Path, tmp_path: Path) -> None:

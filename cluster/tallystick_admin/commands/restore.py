@@ -7,7 +7,8 @@ operators sign a restore decision, and rebuild the nodes. The decision is stored
 
 import sys
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
 from typing import Annotated, Final
@@ -22,7 +23,7 @@ from tallystick.cli.support.output import CommandFailed
 from tallystick.errors import ConfigurationError, InvalidArgument, TallystickError
 from tallystick.errors.missing_extras import not_installed
 from tallystick.keys.keyfile import Signer, read_key_file
-from tallystick.profile import find_key
+from tallystick.profile import find_key, load_profile
 from tallystick.texts.members_files import read_given
 from tallystick_admin.backup_locations import members_in, storage_at
 from tallystick_admin.commands.audit import read_signed, roots_of
@@ -359,30 +360,48 @@ def _operator(
 
 
 def _require_ledger_down(found: Backup, key: SigningKey, profile: Path | None) -> None:
-    """Raises `InvalidArgument` if a majority of the ledger's current voters is still running.
-
-    The peers that a responding node is connected to count too, because the client may not reach
-    every voter: one may have just joined, be slow, or be behind a load balancer.
-    """
+    """Raises `InvalidArgument` if a majority of the ledger's current voters is still running."""
     membership = found.contents.membership(found.genesis)
     try:
         with Client.from_profile(profile, key=Signer(key, PrincipalId(NO_ID))) as client:
-            with suppress(TallystickError):  # the membership may have changed since the backup
-                client.proofs.members(deadline_s=_ANSWER_WITHIN_S)
+            addresses = {*load_profile(profile).endpoints, *client.endpoints}
+            running = _running_nodes(client, addresses, found.genesis)
+            if not running:
+                return
+            # The membership may have changed since the backup. The client tries the addresses in
+            # turn, and each silent one takes a full timeout.
+            with suppress(TallystickError):
+                client.proofs.members(deadline_s=_ANSWER_WITHIN_S * (len(addresses) + 1))
+            with suppress(ConfigurationError):  # the profile has no genesis
                 membership = max(membership, client.node_history.newest, key=lambda e: e.number)
-            nodes = client.rules(deadline_s=_ANSWER_WITHIN_S).nodes
-            is_it = client.ledger_id == found.genesis.ledger_id
     except TallystickError:
-        return  # no profile, or no node is reachable
-    connected = {peer.raft_id for each in nodes for peer in each.peers if peer.connected}
-    running = {each.raft_id for each in nodes} | connected
+        return  # no profile
     voters = running - membership.learners - membership.gone.keys()
-    if is_it and len(voters) >= membership.majority:
+    if len(voters) >= membership.majority:
         raise InvalidArgument(
             f"Cannot restore a running ledger: it still has {counted(len(voters), 'node')}.",
-            advice="To recover individual nodes, use `tallystick node recover`. To test a "
-            "backup, use another machine without this profile.",
+            advice="To recover individual nodes, use `tallystick node recover`. If a majority is "
+            "lost, stop the remaining nodes first. To test a backup, use another machine without "
+            "this profile.",
         )
+
+
+def _running_nodes(client: Client, addresses: Collection[str], genesis: Genesis) -> set[int]:
+    """Returns the Raft IDs of the ledger's nodes that respond, and of their connected peers.
+
+    Peers count because the client may not reach every node: one may have just joined, be slow, or
+    be behind a load balancer.
+    """
+
+    def seen_from(address: str) -> set[int]:
+        with suppress(TallystickError):
+            status = client.status(address, deadline_s=_ANSWER_WITHIN_S)
+            if status.ledger_id == genesis.ledger_id:
+                return {status.raft_id, *(peer.raft_id for peer in status.peers if peer.connected)}
+        return set()
+
+    with ThreadPoolExecutor(len(addresses)) as threads:
+        return set().union(*threads.map(seen_from, addresses))
 
 
 def _require_decided(found: Backup, notes: Sequence[Note], audited: Audited) -> None:
