@@ -3,6 +3,7 @@
 import json
 import shutil
 import socket
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -116,8 +117,13 @@ def use_endpoint(home: Path, endpoint: str) -> None:
     write_profile(home / "tallystick.toml", endpoints=(endpoint,), key="keys/operator.key")
 
 
-def await_peers(nodes: Nodes, raft_id: int) -> None:
-    until(lambda: all(x.connected for x in nodes.must_say(raft_id).peers), "peers are connected")
+def forget_members(home: Path) -> None:
+    for path in home.glob("members-*.json"):
+        path.unlink()
+
+
+def await_peers(nodes: Nodes, count: int) -> None:
+    until(lambda: sum(x.connected for x in nodes.must_say(3).peers) == count, "node 3 is connected")
 
 
 def add_voter(nodes: Nodes) -> None:
@@ -138,7 +144,7 @@ def test_a_restore_counts_the_voters_behind_a_single_endpoint(
 ) -> None:
     decide = decide_for(tmp_path / "backup")
     use_endpoint(home, changeable.address(3))
-    await_peers(changeable, 3)
+    await_peers(changeable, 2)
     assert "Cannot restore a running ledger: it still has 3 nodes" in refused(*decide)
     lose(home, 1)
     assert "Cannot restore a running ledger: it still has 2 nodes" in refused(*decide)
@@ -181,12 +187,35 @@ def test_a_restore_asks_the_profiles_endpoint_if_saved_addresses_fail(
     assert "Cannot restore a running ledger: it still has 4 nodes" in refused(*decide)
 
 
+def test_a_restore_asks_the_voters_that_the_profile_does_not_list(
+    changeable: Nodes, home: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """No node reports a connected peer, so each must be asked."""
+    decide, status = decide_for(tmp_path / "backup"), Client.status
+    add_voter(changeable)
+    use_endpoint(home, changeable.address(3))
+    forget_members(home)
+    monkeypatch.setattr(Client, "status", lambda *x, **k: replace(status(*x, **k), peers=()))
+    assert "Cannot restore a running ledger" in refused(*decide)
+
+
+def test_a_restore_finds_a_ledger_whose_ca_was_rotated(home: Path, tmp_path: Path) -> None:
+    decide, old_ca = decide_for(tmp_path / "backup"), (home / "ca.pem").read_bytes()
+    run("authority", "add", tmp_path / "new")
+    run("authority", "renew", tmp_path / "new")
+    run("authority", "end", home / "authority" / pki.CA_CERTIFICATE_FILE)
+    (home / "ca.pem").write_bytes(old_ca)
+    forget_members(home)
+    assert "Cannot restore a running ledger" in refused(*decide)
+
+
 def test_a_restore_uses_the_current_majority_if_lost_machines_are_silent(
     changeable: Nodes, home: Path, tmp_path: Path
 ) -> None:
     decide = decide_for(tmp_path / "backup")
     add_voter(changeable)
     lose(home, 1, 2)
+    forget_members(home)
     first, second = (("127.0.0.1", int(changeable.address(x).split(":")[1])) for x in (1, 2))
     with socket.create_server(first), socket.create_server(second):  # these never respond
         assert "Restore approved" in run(*decide)

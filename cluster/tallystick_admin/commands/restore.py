@@ -364,14 +364,16 @@ def _require_ledger_down(found: Backup, key: SigningKey, profile: Path | None) -
     membership = found.contents.membership(found.genesis)
     try:
         with Client.from_profile(profile, key=Signer(key, PrincipalId(NO_ID))) as client:
-            addresses = {*load_profile(profile).endpoints, *client.endpoints}
-            running = _running_nodes(client, addresses, found.genesis)
-            if not running:
-                return
-            # The membership may have changed since the backup. The client tries the addresses in
-            # turn, and each silent one takes a full timeout.
-            with suppress(TallystickError):
-                client.proofs.members(deadline_s=_ANSWER_WITHIN_S * (len(addresses) + 1))
+            configured = load_profile(profile).endpoints
+            running: set[int] = set()
+            # The nodes, their addresses and the CA may have changed. The client tries addresses in
+            # turn, and each silent one takes a timeout, so wait that long only if a node is up.
+            for timeouts in (1, len({*configured, *client.endpoints}) + 1):
+                with suppress(TallystickError):
+                    client.proofs.members(deadline_s=timeouts * _ANSWER_WITHIN_S)
+                running |= _running_nodes(client, {*configured, *client.endpoints}, found.genesis)
+                if not running:
+                    return
             with suppress(ConfigurationError):  # the profile has no genesis
                 membership = max(membership, client.node_history.newest, key=lambda e: e.number)
     except TallystickError:
