@@ -18,6 +18,7 @@ from tallystick.transport.nodes import Node, NotConnected
 from tallystick_cluster import pki
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.manage import kill_node, stop_nodes
+from tallystick_ledger.governance.members_file import file_name
 from tallystick_node.admin.join import complete
 from tallystick_node.admin.key_backup import keep, keep_of
 from tallystick_node.backups.files import Backup
@@ -62,6 +63,12 @@ def lose(home: Path, *raft_ids: int) -> list[Path]:
     return directories
 
 
+def decide_for(backup: Path) -> tuple[object, ...]:
+    """Makes a backup, and returns the command that approves its restore."""
+    run("backup", backup, "-k", "auditor")
+    return ("restore", backup, "--decide", "--yes", "-k", "operator")
+
+
 def test_a_backup_is_made_and_restored_after_all_founders_left(home: Path, tmp_path: Path) -> None:
     paused, new, offline = (tmp_path / name for name in ("paused", "new", "offline"))
     run("backup", paused, "-k", "auditor")
@@ -85,9 +92,8 @@ def test_a_backup_is_made_and_restored_after_all_founders_left(home: Path, tmp_p
 
 def test_a_cluster_forgets_nodes_that_joined_after_the_backup(home: Path, tmp_path: Path) -> None:
     backup = tmp_path / "backup"
-    run("backup", backup, "-k", "auditor")
+    decide = decide_for(backup)
     run("cluster", "add")
-    decide = ("restore", backup, "--decide", "--yes", "-k", "operator")
     lost = lose(home, 1)
     assert "Cannot restore a running ledger" in refused(*decide)
     lost += lose(home, 2)
@@ -106,20 +112,13 @@ def test_a_cluster_forgets_nodes_that_joined_after_the_backup(home: Path, tmp_pa
     assert NodeIdentity.load(fifth, 5).lineage == NodeIdentity.load(lost[0], 1).lineage
 
 
-def decide_for(backup: Path) -> tuple[object, ...]:
-    """Makes a backup, and returns the command that approves its restore."""
-    run("backup", backup, "-k", "auditor")
-    return ("restore", backup, "--decide", "--yes", "-k", "operator")
-
-
 def use_endpoint(home: Path, endpoint: str) -> None:
     (home / "tallystick.toml").unlink()
     write_profile(home / "tallystick.toml", endpoints=(endpoint,), key="keys/operator.key")
 
 
 def forget_members(home: Path) -> None:
-    for path in home.glob("members-*.json"):
-        path.unlink()
+    (home / file_name(ClusterLayout.open(home).ledger_id)).unlink(missing_ok=True)
 
 
 def await_peers(nodes: Nodes, count: int) -> None:
