@@ -1,6 +1,6 @@
 """Writes the snapshot of a release's public API to `api/VERSION.json`.
 
-    python -m tests.released.snapshot 0.3.0
+    python -m tests.released.snapshot 0.4.0
 
 To add a release, add its commit to `RELEASES` first. A snapshot has the entries that its release
 added or changed, so the public API of a release is its snapshot on top of the earlier ones.
@@ -16,7 +16,7 @@ from pathlib import Path
 from tests.released import interfaces, python_api
 from tests.released.programs import ROOT, extract
 
-RELEASES = {"0.1.0": "958846b", "0.2.0": "ba0f914e", "0.3.0": "84b1a3f7"}
+RELEASES = {"0.1.0": "958846b", "0.2.0": "ba0f914e", "0.3.0": "84b1a3f7", "0.4.0": "8918299f"}
 SOURCES = ("client", "cluster", "ledger", "loadtests", "node", "proto")
 # Imports the packages from the current directory. Only the compiled core is this checkout's.
 DESCRIBE = f"""
