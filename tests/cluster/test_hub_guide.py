@@ -16,6 +16,7 @@ import pytest
 from anyio.from_thread import start_blocking_portal
 from tests.client.test_cli import Run, run
 from tests.cluster.test_first_payment import cluster_directory
+from tests.earlier_clock import earlier_clock
 from tests.gateway import fake_model
 from tests.gateway.processes import gateway
 
@@ -36,6 +37,8 @@ class Reader:
     def __init__(self, run: Run, stack: ExitStack) -> None:
         self.run, self.stack = run, stack
         self.instead: dict[str, str] = {}  # replacements for text on the page
+        self.past = stack.enter_context(ExitStack())
+        self.past.enter_context(earlier_clock())
         portal = stack.enter_context(start_blocking_portal())
         self.labs = [
             stack.enter_context(portal.wrap_async_context_manager(fake_model.running()))
@@ -56,6 +59,7 @@ class Reader:
             case ["gateway", "init", *_]:
                 words += ["--listen", "127.0.0.1:0"]
             case ["gateway", "run"]:
+                self.past.close()
                 _, url = self.stack.enter_context(gateway(Path.cwd()))
                 self.instead["http://127.0.0.1:8080/v1"] = url
                 return None

@@ -5,16 +5,18 @@ import os
 import re
 import subprocess
 import sys
-import time
 from collections.abc import Iterator
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
 import pytest
+from tests.earlier_clock import past
 
 from tallystick_cluster.layout import CLUSTER_FILE, ClusterLayout
 from tallystick_cluster.manage import stop_nodes
 
+__all__ = ["past"]  # a fixture
 pytestmark = [
     pytest.mark.cluster,
     pytest.mark.thorough,
@@ -48,20 +50,8 @@ def run(command: list[str], directory: Path) -> dict[str, Any]:
     return found
 
 
-def until_in_force(directory: Path) -> None:
-    """Waits until every card is in effect by log time."""
-    while True:
-        asked = ["market", "--usage", "input=1", "-k", "unit-sales"]
-        offers = run(asked, directory)["offers"]
-        if all(offer["amount"] is not None for offer in offers):
-            return
-        # Cards take effect by this machine's clock, a minute after publication. Each poll takes two
-        # seconds of CPU time.
-        time.sleep(10)
-
-
 def test_the_commands_of_the_page_settle_a_priced_request(
-    directory: Path, repository_root: Path
+    directory: Path, repository_root: Path, past: ExitStack
 ) -> None:
     page = (repository_root / "docs/guides/marketplace.md").read_text(encoding="utf-8")
     lines = re.findall(r"^\$ (.*)$", page, re.MULTILINE)
@@ -74,7 +64,7 @@ def test_the_commands_of_the_page_settle_a_priced_request(
             continue
         assert first == "tallystick"
         if command[0] == "market":
-            until_in_force(directory)
+            past.close()
         answer = run(command, directory)
         if command[0] == "market":
             words["CARD"] = answer["offers"][0]["card"]

@@ -3,8 +3,10 @@
 import subprocess
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
+
+from tests.earlier_clock import earlier_clock
 
 from tallystick import Client, PrincipalId, Signer, SigningKey
 from tallystick.texts.address_book import AccountEntry, UnitEntry, load_book
@@ -13,6 +15,7 @@ from tallystick_cluster.genesis_parameters import Terms
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.manage import start_all, stop_nodes
 from tallystick_gateway import Route, issue_api_key, open_gateway
+from tallystick_gateway.joining import publish_fee_card
 
 TALLYSTICK = str(Path(sys.executable).with_name("tallystick"))
 SHOP, ACME = SigningKey(b"\x61" * 32), SigningKey(b"\x62" * 32)
@@ -38,6 +41,18 @@ def ledger(directory: Path, nodes: int) -> Iterator[ClusterLayout]:
         yield layout
     finally:
         stop_nodes(layout)
+
+
+@contextmanager
+def hub_ledger(directory: Path, nodes: int, commission: str) -> Iterator[ClusterLayout]:
+    """Like `ledger`, with the shop's fee card for this commission already in effect."""
+    with ExitStack() as stack:
+        with earlier_clock():
+            layout = stack.enter_context(ledger(directory, nodes))
+            with Client.from_profile(directory) as client:
+                shop = Signer(SHOP, whose(directory, "shop"))
+                publish_fee_card(client, "USD", commission, owner=shop)
+        yield layout
 
 
 def whose(home: Path, name: str) -> PrincipalId:

@@ -2,7 +2,6 @@
 
 import asyncio
 import json
-import time
 from contextlib import AsyncExitStack
 from dataclasses import dataclass
 
@@ -11,7 +10,7 @@ import pytest
 import pytest_asyncio
 from tests.gateway.conftest import HELLO, Reply
 from tests.gateway.hub import Hub
-from tests.gateway.processes import SHOP, ledger, whose
+from tests.gateway.processes import SHOP, hub_ledger, whose
 
 from tallystick import (
     AsyncClient,
@@ -29,7 +28,7 @@ from tallystick_gateway import ApiKeys, Gateway, Settings, limits, open_gateway
 from tallystick_gateway.billing.commission import collect
 from tallystick_gateway.billing.payer import Payee
 from tallystick_gateway.http.admin import TOKEN_VARIABLE
-from tallystick_gateway.joining import leave_hub, publish_fee_card
+from tallystick_gateway.joining import leave_hub
 from tallystick_gateway.providers import Members
 
 pytestmark = [pytest.mark.patient, pytest.mark.thorough]
@@ -44,11 +43,7 @@ def commission_of(routed: int) -> int:
 @pytest.fixture(scope="module")
 def home(tmp_path_factory):
     directory = tmp_path_factory.mktemp("hub") / "ledger"
-    with ledger(directory, 1):
-        with Client.from_profile(directory) as client:
-            publish_fee_card(
-                client, "USD", COMMISSION, owner=Signer(SHOP, whose(directory, "shop"))
-            )
+    with hub_ledger(directory, 1, COMMISSION):
         yield directory
 
 
@@ -287,7 +282,6 @@ async def test_the_commission_is_rounded_once_less_refunds_and_taken_once(place,
     api_key, payer = await hub.customer("ann")
     await place.start()
     card = await client.cards.read(a.file.fee_card_id)
-    await asyncio.sleep(card.row.effective_from_ns / 1e9 + limits.CLOCK_MARGIN_S + 1 - time.time())
     payee = Payee(a.file.account_id, a.file.signer(a.file.meter_key))
     own = await hub.stack.enter_async_context(
         AsyncClient.from_profile(hub.home, key=hub.directory / "meter.key")

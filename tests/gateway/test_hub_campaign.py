@@ -18,6 +18,7 @@ from pathlib import Path
 import aiohttp
 import pytest
 from aiohttp import web
+from tests.earlier_clock import earlier_clock
 from tests.gateway import postgresql
 from tests.gateway.fake_model import PROMPT_TOKENS, FakeModel
 from tests.gateway.postgresql import PostgreSQL
@@ -48,7 +49,6 @@ TOKENS, PAUSED_AT = 12, 4
 COMMISSION, BASIS_POINTS = "2.37", 237
 # Per input and output token, in minor units. The last provider sells by rate card.
 PRICES = {"lab-a": (1_001, 2_003), "lab-b": (1_103, 2_207), "lab-c": (1_301, 2_411)}
-CARD_NOTICE_S = 80  # including the gateway's margin for clock skew
 RELEASED_S = 60
 # The gateway's own refusals, after which a client tries again.
 RETRYABLE = {"gateway_overloaded", "payments_unavailable", "database_unavailable"}
@@ -241,7 +241,7 @@ def open_hub(home: Path, labs: list[Lab]) -> tuple[Party, list[Party]]:
             profile=home,
             commission=COMMISSION,
         )
-        for number, lab in reversed([*enumerate(labs, 1)]):  # the rate card first
+        for number, lab in enumerate(labs, 1):
             owner = register(number)
             prices = dict(zip(("input", "output"), PRICES[lab.name], strict=True))
             route = Route(
@@ -276,7 +276,6 @@ async def running_hub(directory: Path, patch: pytest.MonkeyPatch) -> AsyncIterat
     """Yields a hub that has its providers and customers, but whose replicas have not started."""
     home = directory / "ledger"
     async with AsyncExitStack() as stack:
-        layout = await asyncio.to_thread(stack.enter_context, ledger(home, 3))
         database = await asyncio.to_thread(stack.enter_context, postgresql.running())
         patch.setenv(URL_VARIABLE, database.create_database())
         patch.setenv(SECRET_VARIABLE, SECRET)
@@ -284,7 +283,9 @@ async def running_hub(directory: Path, patch: pytest.MonkeyPatch) -> AsyncIterat
         for lab in labs:
             await lab.start()
             stack.callback(lab.kill)
-        own, customers = await asyncio.to_thread(open_hub, home, labs)
+        with earlier_clock():
+            layout = await asyncio.to_thread(stack.enter_context, ledger(home, 3))
+            own, customers = await asyncio.to_thread(open_hub, home, labs)
         client = await stack.enter_async_context(AsyncClient.from_profile(home))
         connector = aiohttp.TCPConnector(limit=0, force_close=True)
         session = await stack.enter_async_context(aiohttp.ClientSession(connector=connector))
@@ -294,24 +295,22 @@ async def running_hub(directory: Path, patch: pytest.MonkeyPatch) -> AsyncIterat
 async def test_a_hub_charges_exactly_through_kills(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async with running_hub(tmp_path, monkeypatch) as hub:
-        cards_apply_at = time.monotonic() + CARD_NOTICE_S
-        async with (
-            replica(tmp_path / "ledger/first") as first,
-            replica(tmp_path / "second") as second,
-        ):
-            hub.replicas = [first, second]
-            quoted = hub.labs[:2]
-            await kill_one_worker_of_each_replica(hub, quoted)
-            await kill_the_leader(hub, quoted)
-            await kill_the_database(hub, quoted)
-            await asyncio.sleep(cards_apply_at - time.monotonic())
-            await kill_a_provider_after_the_first_token(hub)
-            await kill_providers_before_the_first_token(hub)
-            await kill_all_workers_while_they_charge(hub)
-            earned = await check_calls(hub)
-            await check_commission(hub, earned)
-            assert [await each.metric("uncharged") for each in hub.replicas] == [0, 0]
+    async with (
+        running_hub(tmp_path, monkeypatch) as hub,
+        replica(tmp_path / "ledger/first") as first,
+        replica(tmp_path / "second") as second,
+    ):
+        hub.replicas = [first, second]
+        quoted = hub.labs[:2]
+        await kill_one_worker_of_each_replica(hub, quoted)
+        await kill_the_leader(hub, quoted)
+        await kill_the_database(hub, quoted)
+        await kill_a_provider_after_the_first_token(hub)
+        await kill_providers_before_the_first_token(hub)
+        await kill_all_workers_while_they_charge(hub)
+        earned = await check_calls(hub)
+        await check_commission(hub, earned)
+        assert [await each.metric("uncharged") for each in hub.replicas] == [0, 0]
 
 
 async def kill_one_worker_of_each_replica(hub: Hub, labs: list[Lab]) -> None:

@@ -9,6 +9,7 @@ import pytest
 from tests.client.statements.hub import Hub
 from tests.client.statements.test_reconcile import RECONCILE, cluster, found, hub, market, run
 from tests.client.test_real_cluster import layout
+from tests.earlier_clock import past
 from tests.ledger.receipt_samples import GENESIS, path
 
 from tallystick import Client, SigningKey
@@ -20,7 +21,7 @@ from tallystick_ledger.proofs.leaf import Leaf
 from tallystick_ledger.proofs.receipts import ProvedEffect, SignedReceipt
 from tallystick_ledger.records import Scope
 
-__all__ = ["cluster", "hub", "layout", "market", "run"]
+__all__ = ["cluster", "hub", "layout", "market", "past", "run"]
 
 OFFLINE = (
     "reconcile",
@@ -111,8 +112,8 @@ def test_evidence_gives_the_same_result_unless_altered(hub, cluster, run, tmp_pa
 @pytest.mark.thorough
 @pytest.mark.patient
 @pytest.mark.timeout(300)
-def test_evidence_from_real_nodes(layout, run, monkeypatch):
-    directory = layout.directory
+def test_evidence_from_real_nodes(past, request, run, monkeypatch):
+    directory = request.getfixturevalue("layout").directory
     monkeypatch.chdir(directory)
     for line in (
         *(f"principal new {name}" for name in ("alice", "bob", "hub")),
@@ -128,10 +129,10 @@ def test_evidence_from_real_nodes(layout, run, monkeypatch):
         Client.from_profile(directory, key="hub") as collector,
     ):
         made = Hub(directory, alice, bob, collector)
-        made.publish(notice_s=63)
+        made.publish(notice_s=90)
         bob.keys.add(SigningKey(b"r" * 32), Scope.READ)
         write_key_file(directory / "keys/reader.key", new_key_file(b"r" * 32))
-        time.sleep(64)  # the ledger requires a minute's notice of a rate card
+        past.close()
         expired = made.reserve(expires_in_s=2)
         made.serve(expired)
         while bob.holds.get([expired])[0].is_open:
