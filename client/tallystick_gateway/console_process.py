@@ -14,10 +14,12 @@ import sys
 import tempfile
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
+from functools import partial
 from importlib.util import find_spec
 from typing import Final
 
-from tallystick_gateway import limits
+from tallystick.errors.missing_extras import not_installed
+from tallystick_gateway import background, limits
 from tallystick_gateway.errors import ConfigurationError
 from tallystick_gateway.settings import Settings, require_stripe_secret
 
@@ -42,7 +44,8 @@ class ConsoleProcess:
         address = url.removeprefix("http://").removesuffix("/v1")
         settings = self._settings.model_dump(mode="json") | {"listen": address}
         line = json.dumps({"settings": settings, "socket": self._listening.fileno()}) + "\n"
-        self._task = asyncio.create_task(self._restart_forever(line.encode()))
+        job = partial(self._restart_forever, line.encode())
+        self._task = asyncio.create_task(background.supervise(job))
 
     async def stop(self) -> None:
         if self._task is not None:
@@ -89,10 +92,7 @@ async def open_console(settings: Settings) -> AsyncIterator[ConsoleProcess]:
         ConfigurationError: A package or Stripe's secret is missing, or the socket cannot be opened.
     """
     if missing := [name for name in _PACKAGES if find_spec(name) is None]:
-        raise ConfigurationError(
-            f"The console needs {', '.join(missing)}, which is not installed.",
-            advice="Run: pip install 'tallystick[console]'",
-        )
+        raise not_installed("The console", ModuleNotFoundError(name=", ".join(missing)), "console")
     require_stripe_secret(settings)
     try:
         is_short = len(os.fsencode(tempfile.gettempdir())) <= _MAX_TMPDIR_BYTES

@@ -214,6 +214,8 @@ MAX_PREAMBLE_BYTES: Final = 1 << 20
 MAX_ERROR_BYTES: Final = 64 << 10
 MAX_ERROR_CHARACTERS: Final = 500
 
+# The pause before a failed background task is restarted. Each failure logs a traceback.
+RESTART_TASK_S: Final = 2.0
 # How often the gateway checks whether API keys or settings have changed.
 RELOAD_EVERY_S: Final = 0.5
 # A request with more bytes than this beside its text is probed before its text is tokenized.

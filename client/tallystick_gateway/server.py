@@ -16,18 +16,18 @@ import os
 import resource
 import signal
 import socket
-from collections.abc import Awaitable, Callable, Coroutine, Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from contextlib import AsyncExitStack, contextmanager, suppress
 from functools import partial
 from types import TracebackType
-from typing import Any, Final, Self
+from typing import Final, Self
 
 import uvicorn
 import uvloop
 
 from tallystick import AsyncClient, ConnectionFailed, TallystickError, UnitId, read_key_file
 from tallystick.texts.settings_files import listen
-from tallystick_gateway import limits, metrics, replicas
+from tallystick_gateway import background, limits, metrics, replicas
 from tallystick_gateway.api_keys import ApiKeys
 from tallystick_gateway.billing.funds_wait_queue import WaitQueue
 from tallystick_gateway.billing.hold_journal import Journal
@@ -105,7 +105,7 @@ class Gateway:
             )
             stack.push_async_callback(application.close)
             idle = IdleConnections(_idle_capacity(self.settings))
-            _run_in_background(stack, idle.expire())
+            background.start(stack, idle.expire)
             server = _Server(self.settings, application, idle)
             self.url = server.start(worker.socket)
             stack.push_async_callback(server.stop)
@@ -197,7 +197,7 @@ async def open_service(
         *([publisher.run] if publisher else []),
     )
     for job in (*jobs, state.poll_forever, state.write_conversations):
-        _run_in_background(stack, job())
+        background.start(stack, job)
     return service
 
 
@@ -297,12 +297,6 @@ def _idle_capacity(settings: Settings) -> int:
     for_calls = 2 * (settings.max_calls + forwarded) + limits.OWN_FILES
     allowed = allow_files(for_calls + 2 * limits.MAX_IDLE_CONNECTIONS)
     return min(limits.MAX_IDLE_CONNECTIONS, max(allowed - for_calls, allowed // 4))
-
-
-def _run_in_background(stack: AsyncExitStack, work: Coroutine[Any, Any, None]) -> None:
-    task = asyncio.create_task(work)
-    stack.push_async_callback(asyncio.wait, [task])
-    stack.callback(task.cancel)
 
 
 class _Server(uvicorn.Server):
