@@ -4,15 +4,18 @@ loop time.
 
 import asyncio
 import time
+import types
 from collections import Counter, deque
-from collections.abc import Hashable, Iterator
-from contextlib import contextmanager
-from typing import Final
+from collections.abc import Callable, Coroutine, Generator, Hashable, Iterator
+from contextlib import closing, contextmanager
+from functools import partial
+from typing import Any, Final, TypeVar, cast
 
 from tallystick_gateway import limits, refusals
 
 _MINUTE_S: Final = 60.0
 _LAG_SAMPLES: Final = 3
+_T = TypeVar("_T")
 
 
 class CallSlots:
@@ -94,9 +97,39 @@ class ParseBudget:
         try:
             yield
         finally:
-            earliest = time.monotonic() - limits.PARSE_BURST_S
-            cost_s = (time.thread_time() - started) / limits.PARSE_SHARE
-            self._ready_at[caller] = max(self._ready_at.get(caller, 0.0), earliest) + cost_s
+            self.charge(caller, time.thread_time() - started)
+
+    async def run(self, caller: str, work: Coroutine[Any, Any, _T]) -> _T:
+        """Runs a coroutine when the caller's budget allows, and deducts its CPU time."""
+        with closing(work):
+            await self.wait(caller)
+            return await timed(work, partial(self.charge, caller))
+
+    def charge(self, caller: str, cpu_s: float) -> None:
+        earliest = time.monotonic() - limits.PARSE_BURST_S
+        cost_s = cpu_s / limits.PARSE_SHARE
+        self._ready_at[caller] = max(self._ready_at.get(caller, 0.0), earliest) + cost_s
+
+
+@types.coroutine
+def timed(
+    work: Coroutine[Any, Any, _T], on_step: Callable[[float], None]
+) -> Generator[Any, None, _T]:
+    """Awaits a coroutine, and reports the CPU time of each step between two suspensions."""
+    thrown: BaseException | None = None
+    while True:
+        started = time.thread_time()
+        try:
+            awaited = work.send(None) if thrown is None else work.throw(thrown)
+        except StopIteration as end:
+            return cast("_T", end.value)
+        finally:
+            thrown = None
+            on_step(time.thread_time() - started)
+        try:
+            yield awaited
+        except BaseException as error:  # noqa: BLE001 - passed on, as `await` does
+            thrown = error
 
 
 class LoopMonitor:

@@ -32,7 +32,7 @@ from tallystick_gateway.billing.payer import Allowance, Payee, Payer, read_allow
 from tallystick_gateway.billing.pricing import Pricing
 from tallystick_gateway.errors import ApiError, ConfigurationError, FundsBusy, PaymentRefused
 from tallystick_gateway.estimates import Estimator, new_tracker, size_prompt
-from tallystick_gateway.fairness import LoopMonitor
+from tallystick_gateway.fairness import LoopMonitor, ParseBudget
 from tallystick_gateway.json_codec import Json
 from tallystick_gateway.metrics import Metrics
 from tallystick_gateway.paid_call import PaidCall
@@ -85,6 +85,7 @@ class Service:
         self.x402 = x402
         self.metrics = Metrics()
         self.monitor = LoopMonitor()
+        self.parsing = ParseBudget()
         self._client = holds.client
         self._tokenizers: dict[str, Tokenizer] = {}
         self._encoding: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()

@@ -20,7 +20,7 @@ from tallystick_gateway.apis import APIS, CHAT, MESSAGES
 from tallystick_gateway.apis.base import Api, Request
 from tallystick_gateway.errors import ApiError, DatabaseUnavailable, UpstreamError, log_bug
 from tallystick_gateway.estimates import count_tokens_body
-from tallystick_gateway.fairness import CallSlots, ParseBudget, RateLimit
+from tallystick_gateway.fairness import CallSlots, RateLimit
 from tallystick_gateway.http import customer, status
 from tallystick_gateway.http.admin import AdminApi
 from tallystick_gateway.http.console_proxy import ConsoleProxy, is_for_console
@@ -60,7 +60,7 @@ class Application:
         self._console = ConsoleProxy(console_socket) if console_socket else None
         self._reads = RateLimit(limits.MAX_READS_PER_MINUTE)
         self._slots = CallSlots(settings.max_calls, settings.max_calls_each)
-        self._parsing = ParseBudget()
+        self._parsing = service.parsing
         self._abandoned = RateLimit(settings.max_abandoned)
         self._counts = RateLimit(limits.MAX_COUNTS_PER_MINUTE)
         self._calls: dict[asyncio.Task[None], Exchange] = {}
