@@ -342,6 +342,7 @@ class Node:
             gives_way=self.replica.fitness.gives_way_to_id,
             storage_full=lambda: self.disk.is_full,
             budget=self.budget,
+            on_failure=self.replica.request_failed,
             all_know_rules=lambda version: self.replica.fitness.all_know_rules(
                 version, self.lost_nodes.of(version)
             ),
@@ -357,7 +358,10 @@ class Node:
             on_wait=self._on_read_waits,
         )
         self.history_reads = HistoryReads(
-            kernel=self.kernel, store=self.store, history=self.history
+            kernel=self.kernel,
+            store=self.store,
+            history=self.history,
+            monotonic_s=self._machine.monotonic_s,
         )
         self.metrics.watch(
             "history_unwritten_records",
@@ -393,6 +397,7 @@ class Node:
             kernel=self.kernel,
             store=self.store,
             wait=self.reads.wait_for_sequence,
+            on_failure=self.replica.request_failed,
             monotonic_s=self._machine.monotonic_s,
         )
         self.trail = AuditLog(
@@ -410,7 +415,8 @@ class Node:
             kernel=self.kernel,
             log_time_ns=lambda: self.reads.log_time_ns,
             clock_ns=self._machine.clock_ns,
-            witness=AuditedCalls(self.kernel, self.trail.note),
+            witness=AuditedCalls(self.kernel, self.trail.note, self.reads.principal_of),
+            on_failure=self.replica.request_failed,
         )
         common = (self.reads, self.authenticator, self.kernel)
         services = (

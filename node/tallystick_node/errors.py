@@ -14,16 +14,18 @@ NodeError
 │   ├── JoiningError           the join file is corrupt, expired or for another node
 │   ├── RecoveryRefusedError   the recovery of a node that lost its directory was rejected
 │   └── DamagedLogError        acknowledged data is missing or corrupt (.index)
+│       ├── UnreadableIndexError a restart rebuilds the index (also a TemporaryStartError)
 │       └── DamagedSegmentError  a running node fetches it from a peer (admin/scrubber.py)
 ├── UnauthenticatedError       the caller is not authenticated (clients/access.py)
 ├── DeniedError                the caller is not authorized (clients/access.py)
 ├── AuditLogError              the audit log cannot be written (reading/audit_log.py)
+├── AdmissionError             the core failed while checking a message (writing/verify.py)
 └── ReplicaError               a transient failure: a retry may succeed
     ├── NotLeaderError         (.leader_id, 0 when unknown)
     ├── ProposalRefusedError   too much is uncommitted
     └── NoQuorumError          no quorum responded in time
 
-Broken invariants and failed writes are not recoverable: `fatal_errors.fatal` ends the process.
+A failure to apply or store the log is not recoverable: `fatal_errors.fatal` ends the process.
 """
 
 
@@ -111,6 +113,10 @@ class DamagedLogError(StartRefusedError):
         self.index = index
 
 
+class UnreadableIndexError(DamagedLogError, TemporaryStartError):
+    """An index that is derived from the log cannot be read."""
+
+
 class DamagedSegmentError(DamagedLogError):
     """The segment file that starts at log index `first` is missing or corrupt."""
 
@@ -129,6 +135,10 @@ class DeniedError(NodeError):
 
 class AuditLogError(NodeError):
     """The audit log cannot be written, so this node rejects reads with AUDIT keys."""
+
+
+class AdmissionError(NodeError):
+    """The native core failed while checking a client's message."""
 
 
 class ReplicaError(NodeError):

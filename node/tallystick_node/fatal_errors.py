@@ -1,9 +1,11 @@
 """Exit codes, and immediate termination on unrecoverable errors.
 
-Some failures cannot be handled: a failed write or fsync (the OS may have dropped the dirty pages,
-so a successful retry proves nothing), a panic in the native core, a dead worker or task, or a
-broken invariant. `fatal` then writes one line to stderr and exits immediately, without running any
-handler that might still acknowledge something.
+A node exits only when it cannot safely apply or store the log: after a failed write or fsync (the
+OS may have dropped the dirty pages, so a successful retry proves nothing), a panic in the kernel or
+in Raft, or the death of a worker or task that these need. `fatal` then writes one line to stderr
+and exits immediately, without running any handler that might still acknowledge something.
+
+Code that only serves a request never calls it. That request fails, and the node raises an alarm.
 
 Peers see a crashed node, which Raft is designed to tolerate.
 """
@@ -46,3 +48,9 @@ def fatal_if_died(task: asyncio.Task[None]) -> None:
     error = None if task.cancelled() else task.exception()
     if error is not None:
         fatal(f"task {task.get_name()}", error)
+
+
+def is_failure(error: BaseException) -> bool:
+    """Returns whether this is an error or a Rust panic, rather than a cancellation or an exit."""
+    # PyO3 derives its class from BaseException, and no module exports it.
+    return isinstance(error, Exception) or type(error).__name__ == "PanicException"

@@ -289,6 +289,8 @@ MAX_PAGE_BYTES: Final = 1 * _MIB
 # token, however few records it contains.
 MAX_PAGE_BLOCK_BYTES: Final = 32 * _MIB
 MAX_PAGE_CANDIDATES: Final = 4_096
+# A page also ends after this long, so that a busy node responds within a client's attempt timeout.
+MAX_PAGE_S: Final = 0.5
 # Records compared with a counterparty's per page, which takes a few milliseconds.
 MAX_PAGE_COMPARED: Final = 1 << 18
 # Concurrent history searches. Further ones wait.

@@ -185,8 +185,8 @@ def test_a_damaged_acknowledged_entry_is_refused_until_it_is_repaired(nodes: Nod
     _repair(nodes, 3, index, witness)
 
 
-def test_a_damaged_entry_behind_a_checkpoint_stops_the_node_when_it_is_read(nodes: Nodes) -> None:
-    """Startup does not read the entry. A request for it gets no response, and the node exits."""
+def test_a_damaged_entry_before_the_snapshot_fails_only_its_reads(nodes: Nodes) -> None:
+    """Startup does not read the entry. A request for it fails, and raises an alarm."""
     traffic, witness = setup_traffic(nodes.layout), AcknowledgementLog()
     _load(nodes, traffic, witness)
     nodes.settled()
@@ -202,7 +202,9 @@ def test_a_damaged_entry_behind_a_checkpoint_stops_the_node_when_it_is_read(node
     envelope = Block.parse(payload).envelopes[0].header
     with pytest.raises(ConnectionFailed):
         asyncio.run(_look_up(nodes, 3, traffic.party_of(envelope.signer), envelope.envelope_id))
-    assert nodes.exit_code(3) == ExitCode.FATAL
+    assert "failed_request" in [alarm["kind"] for alarm in nodes.events(3, "alarm")]
+    nodes.settled()
+    nodes.stop(3)
     assert f"the payload or meta row of log entry {index} is missing or corrupt" in nodes.log(3)
     _goes_on_without(nodes, 3, traffic, witness)
     _repair(nodes, 3, index, witness)

@@ -97,11 +97,11 @@ async def test_an_envelope_in_a_damaged_segment_is_not_denied(
 
     until_ns = past.log_time_ns + SECOND_NS
     past.order(past.envelope(2, until_ns + 60 * SECOND_NS), until_ns)
-    monkeypatch.setattr(past.store, "find_id", lambda *_: 1)
+    monkeypatch.setattr(past.store, "uses_of_id", lambda *_: [(1, b"")])
     monkeypatch.setattr(past.store, "index_of_sequence", lambda _: 1)
     monkeypatch.setattr(past.store, "payload", damaged)
     assert await past.originals.by_header([past.envelope(1, until_ns)]) == [Code.UNAVAILABLE]
-    assert past.originals._read([1, 2]) == {1: Code.UNAVAILABLE, 2: Code.UNAVAILABLE}
+    assert past.originals._read([1, 2], []) == {1: Code.UNAVAILABLE, 2: Code.UNAVAILABLE}
 
 
 async def test_a_copy_that_was_in_flight_is_not_denied(past: Past) -> None:

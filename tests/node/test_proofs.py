@@ -298,20 +298,14 @@ async def test_a_damaged_leaf_proves_nothing(tmp_path: Path) -> None:
             await node.proofs.receipt(found, sequence, account)
 
 
-async def test_a_node_whose_log_is_not_what_it_signed_ends(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_node_signs_nothing_if_its_log_differs_from_what_it_signed(tmp_path: Path) -> None:
     layout, _, note = await signed_before(tmp_path / "cluster")
-
-    def end(part: str, error: object) -> None:
-        raise SystemError(part, error)
-
-    monkeypatch.setattr(proofs, "fatal", end)
     async with node_at(layout.node_directory(1)) as node:
         size = Checkpoint.parse(note.text).size
         node.store.write_signed_tree(size, b"\x07" * 32)
-        with pytest.raises(SystemError, match="differs from the one that this node signed"):
-            await node.proofs.checkpoint(size)
+        for wanted in (size, 0, size):
+            with pytest.raises(DamagedLogError, match="differs from the one that this node signed"):
+                await node.proofs.checkpoint(wanted)
         node.store.write_signed_tree(size + 10_000, b"\x07" * 32)
         with pytest.raises(proofs.NotReachedError, match="has not caught up to that size"):
             await node.proofs.checkpoint(size)

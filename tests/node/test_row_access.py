@@ -260,7 +260,9 @@ def traced(kernel: Kernel, request: pb.GetRowsRequest) -> AuditRead:
     """Returns the audit log entry for this request by an AUDIT key."""
     noted: list[AuditRead] = []
     answer = pb.GetRowsResponse(rows=kernel.rows(request.table, request.keys))
-    AuditedCalls(kernel, noted.append).saw(PublicKey(bytes(32)), "GetRows", request, answer)
+    AuditedCalls(kernel, noted.append, lambda *_: None).saw(
+        PublicKey(bytes(32)), "GetRows", request, answer
+    )
     return noted[0]
 
 

@@ -2,12 +2,12 @@
 
 from collections.abc import Callable
 from pathlib import Path
-from typing import NoReturn
 
 import pytest
 from tests.node.store_tools import OWNER, append, entry, flip, leave_uncompressed, new_store, reopen
 
-from tallystick_node.storage import Store, indexes
+from tallystick_node.errors import UnreadableIndexError
+from tallystick_node.storage import Store
 from tallystick_node.storage.history import Catalogue, Run
 from tallystick_node.storage.indexes import REBUILD_FILE
 from tallystick_node.storage.merkle_tree import Leaves
@@ -55,16 +55,8 @@ READS: dict[str, tuple[bytes, tuple[Callable[[Store], object], ...]]] = {
 }
 
 
-class Ended(BaseException):
-    """Raised in place of exiting the process."""
-
-
 @pytest.fixture
 def store(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Store:
-    def end(part: str, error: object) -> NoReturn:
-        raise Ended(part, error)
-
-    monkeypatch.setattr(indexes, "fatal", end)
     leave_uncompressed(monkeypatch)
     store = new_store(tmp_path)
     append(store, [entry(1), entry(2)], commit=1)
@@ -85,7 +77,7 @@ def store(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Store:
 
 @pytest.mark.parametrize("family", READS)
 @pytest.mark.thorough
-def test_damage_in_an_index_ends_the_node_and_the_next_start_empties_all(
+def test_damage_in_an_index_fails_reads_and_the_next_start_empties_all(
     tmp_path: Path, store: Store, family: str
 ) -> None:
     content, reads = READS[family]
@@ -97,7 +89,7 @@ def test_damage_in_an_index_ends_the_node_and_the_next_start_empties_all(
         flip(path, content)
     damaged = Store.open(tmp_path, OWNER)
     for read in reads:
-        with pytest.raises(Ended, match=family):
+        with pytest.raises(UnreadableIndexError, match=family):
             read(damaged)
     damaged.close()
     assert (tmp_path / REBUILD_FILE).exists()
@@ -129,7 +121,7 @@ def test_damage_that_a_merge_of_files_meets_is_mended_by_the_next_start(
 
 
 def test_an_index_that_could_not_be_opened_is_kept(tmp_path: Path, store: Store) -> None:
-    with pytest.raises(Ended):
+    with pytest.raises(UnreadableIndexError):
         store._database.ids.unreadable(OSError("IO error: Too many open files"))
     assert not (tmp_path / REBUILD_FILE).exists()
     store.close()

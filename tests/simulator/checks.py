@@ -24,6 +24,7 @@ if TYPE_CHECKING:
 
 
 _ACCUSATIONS: Final = frozenset({AlarmKind.BAD_BLOCK.value, "refused frame"})
+_BROKEN: Final = ("AdmissionError", "DamagedLogError", "PanicException", "UnreadableIndexError")
 
 
 def _sealed(node: "SimNode") -> int:
@@ -89,6 +90,8 @@ class Checks:
             self._elected(who)
         if event["event"] == "alarm" and event["kind"] in _ACCUSATIONS:
             self.complained(f"{who} accuses an honest node: {event['detail']}")
+        if event["event"] == "alarm" and str(event["detail"]).startswith(_BROKEN):
+            self.complained(f"{who} failed a request: {event['detail']}")
 
     def complained(self, what: str) -> None:
         """Fails if a node exits or accuses another, unless the scene allows it."""

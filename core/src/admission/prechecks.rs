@@ -6,7 +6,7 @@
 //! |---|---|
 //! | header fields | MALFORMED |
 //! | ledger ID | WRONG_LEDGER |
-//! | signer's key is registered | UNKNOWN_SIGNER |
+//! | signer's key is registered | UNKNOWN_SIGNER; TOO_LATE if it was evicted |
 //! | ID is unused | DUPLICATE, ID_CONFLICT; BAD_ROOT if only the header matches |
 //! | ID timestamp is consistent with valid_until | BAD_ID_TIME |
 //! | ID timestamp is at most 5 s ahead | ID_IN_FUTURE |
@@ -17,6 +17,9 @@
 //!
 //! The ID is checked before timestamps and key validity so that a retry always gets its original
 //! results. Those cover all records, so the sender must supply all of them.
+//!
+//! TOO_LATE is provisional: the envelope cannot be executed any more, but only the node's ID index
+//! knows whether it was executed earlier.
 //!
 //! Key expiry uses log time, so envelopes that are in the log but not yet applied see the same
 //! expiry.
@@ -39,6 +42,11 @@ const REVOKER_RESERVE_DIVISOR: u32 = 16;
 /// The applied ledger state that admission reads. Implemented by the kernel.
 pub trait AdmissionState {
     fn signer(&self, key: &Key32) -> Option<Signer>;
+
+    /// Returns whether the key was registered once, and its row has since been deleted.
+    fn is_evicted(&self, _key: &Key32) -> bool {
+        false
+    }
 
     /// Returns whether the principal has already used the envelope's ID.
     ///
@@ -117,6 +125,9 @@ impl<'a, S: AdmissionState> Screen<'a, S> {
             ));
         }
         let Some(signer) = self.signer(header.signer()) else {
+            if self.state.is_evicted(header.signer()) {
+                return Err(Refusal::new(Code::TooLate, "signing key was evicted"));
+            }
             let why = "signing key not found in this node's applied state";
             return Err(Refusal::new(Code::UnknownSigner, why));
         };

@@ -6,7 +6,7 @@ are rebuilt by replay.
 
 import struct
 from collections.abc import Iterator
-from typing import Final
+from typing import Final, Protocol
 
 from tallystick_core import Applied, block_header
 
@@ -17,6 +17,7 @@ from tallystick_ledger.limits import (
     ENVELOPE_PREFIX_BYTES,
     RECORD_BYTES,
 )
+from tallystick_node.errors import DamagedLogError
 
 _CODE: Final = struct.Struct("<H")
 # Layout of the rows in ``Applied.envelopes``.
@@ -68,6 +69,35 @@ class AppliedBlock:
 
     def timestamp_ns(self, sequence: int) -> int:
         return self.header.timestamp_ns + sequence - self.header.first_sequence
+
+
+class AppliedLog(Protocol):
+    """Read access to applied blocks and their results, as provided by `Store`."""
+
+    def index_of_sequence(self, sequence: int) -> int | None:
+        """Returns the log index of the block that contains the record `sequence`."""
+
+    def payload(self, index: int) -> bytes | None:
+        """Returns the block at log index `index`, or None if there is no such entry."""
+
+    def applied_rows(self, index: int) -> bytes | None:
+        """Returns the encoded results of the block at `index`, if any are stored."""
+
+
+def index_of(log: AppliedLog, sequence: int) -> int:
+    """Returns the log index of the block with an applied record, or raises DamagedLogError."""
+    index = log.index_of_sequence(sequence)
+    if index is None:
+        raise DamagedLogError(f"record {sequence} was not found in any applied block")
+    return index
+
+
+def read_block(log: AppliedLog, index: int) -> AppliedBlock:
+    """Returns the applied block at a log index, or raises DamagedLogError."""
+    payload = log.payload(index)
+    if not payload:
+        raise DamagedLogError(f"applied entry {index} is missing from the log", index)
+    return AppliedBlock(payload, log.applied_rows(index))
 
 
 def _u32(data: bytes, offset: int) -> int:

@@ -11,29 +11,15 @@ would make the state diverge.
 """
 
 import struct
-from typing import Final, Protocol
+from typing import Final
 
 from tallystick_core import cited_sequences, cut_records
 
 from tallystick_ledger.cited_payments import posting_of
 from tallystick_ledger.ids import SequenceNumber, TimestampNs
-from tallystick_node.applying.applied_rows import AppliedBlock
-from tallystick_node.errors import DamagedLogError
+from tallystick_node.applying.applied_rows import AppliedLog, index_of, read_block
 
 _CUT: Final = struct.Struct("<IIQ16s32s128s")  # the output layout of the core's cut_records
-
-
-class AppliedLog(Protocol):
-    """Read access to applied blocks and their results, as provided by `Store`."""
-
-    def index_of_sequence(self, sequence: int) -> int | None:
-        """Returns the log index of the block that contains the record `sequence`."""
-
-    def payload(self, index: int) -> bytes | None:
-        """Returns the block at log index `index`, or None if there is no such entry."""
-
-    def applied_rows(self, index: int) -> bytes | None:
-        """Returns the encoded results of the block at `index`, if any are stored."""
 
 
 def citations_of(log: AppliedLog, block: bytes) -> bytes:
@@ -48,28 +34,16 @@ def citations_of(log: AppliedLog, block: bytes) -> bytes:
     numbers = memoryview(packed).cast("Q")
     by_block: dict[int, list[int]] = {}
     for number in numbers:
-        by_block.setdefault(_index_of(log, number), []).append(number)
+        by_block.setdefault(index_of(log, number), []).append(number)
     found: dict[int, bytes] = {}
     for index, group in by_block.items():  # read each block once, whatever the citation order
         found |= zip(group, _of_one_block(log, index, group), strict=True)
     return b"".join(found[number] for number in numbers)
 
 
-def _index_of(log: AppliedLog, number: int) -> int:
-    index = log.index_of_sequence(number)
-    if index is None:
-        raise DamagedLogError(
-            f"record {number}, which a block cites, was not found in any applied block"
-        )
-    return index
-
-
 def _of_one_block(log: AppliedLog, index: int, numbers: list[int]) -> list[bytes]:
-    payload = log.payload(index)
-    if payload is None:
-        raise DamagedLogError(f"applied entry {index} is missing from the log", index)
-    block = AppliedBlock(payload, log.applied_rows(index))
-    cuts = _CUT.iter_unpack(cut_records(payload, struct.pack(f"<{len(numbers)}Q", *numbers)))
+    block = read_block(log, index)
+    cuts = _CUT.iter_unpack(cut_records(block.content, struct.pack(f"<{len(numbers)}Q", *numbers)))
     return [
         posting_of(
             SequenceNumber(number),

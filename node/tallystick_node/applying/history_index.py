@@ -19,28 +19,24 @@ Invariants:
    complete, so the runs depend only on the log and not on when the node was stopped.
 4. An index that is behind the snapshot is deleted, and the log is replayed from the start.
 
-A failed write or a corrupt page terminates the process. For a corrupt page, the catalogue is
-deleted first so that the next start rebuilds the index.
+A corrupt page fails the search that reads it, and the next start rebuilds the index. A failed write
+or merge terminates the process.
 """
 
 import threading
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
 from dataclasses import replace
 from typing import Final
 
-import structlog
 from tallystick_core import (
     HistoryChunk,
     HistoryMerge,
-    HistoryPageError,
     HistorySearch,
     Kernel,
     KernelHistory,
 )
 
 from tallystick_node.environment import THIS_MACHINE, Environment
-from tallystick_node.fatal_errors import fatal
 from tallystick_node.limits import (
     HISTORY_CHUNK_RECORDS,
     HISTORY_CHUNKS_WAITING,
@@ -53,7 +49,6 @@ from tallystick_node.storage import Store
 from tallystick_node.storage.disk_space import Fill
 from tallystick_node.storage.history import Catalogue, Page, Run, search_run
 
-_log = structlog.get_logger(__name__)
 _FIRST_SEQUENCE: Final = 1  # format.md section 8
 
 
@@ -173,7 +168,7 @@ class History:
         # A merge rewrites its input, so it pauses while the disk is full.
         if self._merging is None or self._store.room.fill >= Fill.FULL:
             return False
-        with self._page_errors():
+        with self._store.checking_history_pages():
             if next(self._merging, True):
                 self._merging = None  # the merge is complete
         return True
@@ -224,11 +219,6 @@ class History:
             self._store.publish(catalogue, inputs)
             self._catalogue = catalogue
 
-    def _damaged(self, error: HistoryPageError) -> None:
-        _log.error("history index is damaged; it will be rebuilt at the next start", why=str(error))
-        self._store.forget_catalogue()
-        fatal("history", error)
-
     # -- any thread ------------------------------------------------------------------------------
 
     @property
@@ -241,7 +231,7 @@ class History:
 
         `account` (16 bytes) and `newest_first` must match the account and order of `search`.
         """
-        with self._page_errors():
+        with self._store.checking_history_pages():
             if newest_first:
                 self._search_back(search, account)
             else:
@@ -288,13 +278,6 @@ class History:
                     search.narrow(chunk.end_sequence, until)
             if search.low < first:  # older records are in no chunk, and none are missing
                 search.narrow(first, until)
-
-    @contextmanager
-    def _page_errors(self) -> Iterator[None]:
-        try:
-            yield
-        except HistoryPageError as error:
-            self._damaged(error)
 
 
 def _is_done(search: HistorySearch) -> bool:

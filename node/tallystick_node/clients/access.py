@@ -279,7 +279,7 @@ def require_auditor(reader: Reader) -> None:
 def may_read_envelope(reader: Reader, principal: bytes | None) -> bool:
     """Returns whether the reader may see an envelope signed by `principal`.
 
-    Call `require_envelope_reader` first. `principal` is None if the signing key is not registered.
+    Call `require_envelope_reader` first. `principal` is None if the signer is unknown.
     """
     return reader.is_auditor or principal == reader.principal
 

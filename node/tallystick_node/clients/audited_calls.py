@@ -26,7 +26,7 @@ from tallystick_ledger.limits import (
 )
 from tallystick_ledger.records import decode
 from tallystick_ledger.results import decode_effects
-from tallystick_ledger.state_rows import AccountRow, KeyRow, MemberRow, Table
+from tallystick_ledger.state_rows import AccountRow, MemberRow, Table
 from tallystick_node.limits import (
     MAX_ASKED_CHARACTERS,
     MAX_CONCERNED_IDS,
@@ -54,10 +54,12 @@ class AuditedCalls:
     Attributes:
         kernel: The state, used to look up account owners.
         note: Writes an entry to the audit log. Raises AuditLogError on failure.
+        principal_of: `Reads.principal_of`.
     """
 
     kernel: Kernel
     note: Callable[[AuditRead], None]
+    principal_of: Callable[[bytes, int, int], bytes | None]
 
     def saw(self, key: PublicKey, method: str, request: Message, answer: Message | None) -> None:
         """Logs a call, with the ids it touched.
@@ -107,9 +109,7 @@ class AuditedCalls:
             yield from (row[_MEMBER] for row in MemberRow.split(answer.members))
         elif isinstance(answer, pb.GetEnvelopeResponse) and answer.envelope:
             envelope = Envelope.parse(answer.envelope)
-            signer = self.kernel.row(Table.KEY, envelope.header.signer)
-            if signer is not None:
-                yield KeyRow.decode(signer).principal
+            yield self.principal_of(answer.envelope, answer.first_sequence, answer.code) or _NOBODY
             yield from _accounts_of(envelope)
             for effect in decode_effects(answer.effects[: MAX_SEARCHED_RECORDS * EFFECT_BYTES]):
                 yield from (effect.debit_account, effect.credit_account)

@@ -16,7 +16,7 @@ node.
 
 Errors from `access` become UNAUTHENTICATED or PERMISSION_DENIED. A streaming method looks up the
 reader again before each response. The token may expire during the call, but revoking the key ends
-it.
+it. Any other error or panic raises an alarm and becomes UNAVAILABLE, so the SDK asks another node.
 """
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
@@ -37,10 +37,11 @@ from tallystick_node.clients.access import RULES, Reader, Token, reader_of
 from tallystick_node.clients.audited_calls import AuditedCalls
 from tallystick_node.errors import (
     AuditLogError,
-    DamagedSegmentError,
+    DamagedLogError,
     DeniedError,
     UnauthenticatedError,
 )
+from tallystick_node.fatal_errors import is_failure
 from tallystick_node.limits import MAX_READ_REQUEST_BYTES
 from tallystick_node.writing.verify import signature_holds
 
@@ -48,10 +49,11 @@ _HINT: Final = (
     "sign this call with a registered key, and send the read token in the gRPC metadata "
     f"{METADATA_KEY} (see format.md section 12)"
 )
-# Replaces the error's own message, which contains a path on the node.
+# These replace the error's own message, which may contain a path on the node.
 _DAMAGED: Final = "this part of the log is damaged on this node: ask another node"
+_FAILED: Final = "the read failed on this node, whose log has the reason: ask another node"
 
-_STATUS: Final[dict[type[Exception], grpc.StatusCode]] = {
+_STATUS: Final[dict[type[BaseException], grpc.StatusCode]] = {
     UnauthenticatedError: grpc.StatusCode.UNAUTHENTICATED,
     DeniedError: grpc.StatusCode.PERMISSION_DENIED,
     AuditLogError: grpc.StatusCode.UNAVAILABLE,
@@ -121,7 +123,7 @@ class Authenticator:
     """Verifies read tokens and wraps RPC handlers with authentication.
 
     `log_time_ns` returns the applied log time, and `clock_ns` wall-clock time. `witness` logs calls
-    made with AUDIT keys; None disables that.
+    made with AUDIT keys; None disables that. `on_failure` is called with a failed read's error.
     """
 
     ledger_id: LedgerId
@@ -129,6 +131,7 @@ class Authenticator:
     log_time_ns: Callable[[], int]
     clock_ns: Callable[[], int]
     witness: AuditedCalls | None = None
+    on_failure: Callable[[BaseException], None] = lambda _: None
 
     def verify(self, token: bytes | str, method: str, request: bytes) -> PublicKey:
         """Verifies a read token for a request and returns the key that signed it.
@@ -179,10 +182,8 @@ class Authenticator:
                     answer = await work(request, caller, context)
                     leaves(answer)
                     return answer
-            except DamagedSegmentError:
-                await abort(context, grpc.StatusCode.UNAVAILABLE, _DAMAGED)
-            except tuple(_STATUS) as error:
-                await abort(context, _STATUS[type(error)], str(error))
+            except BaseException as error:  # noqa: BLE001 - includes Rust panics
+                await self._fail(error, context)
 
         return grpc.unary_unary_rpc_method_handler(handle, response_serializer=_encode)
 
@@ -203,12 +204,21 @@ class Authenticator:
                     async for part in work(request, caller, context):
                         leaves(part)
                         yield part
-            except DamagedSegmentError:
-                await abort(context, grpc.StatusCode.UNAVAILABLE, _DAMAGED)
-            except tuple(_STATUS) as error:
-                await abort(context, _STATUS[type(error)], str(error))
+            except BaseException as error:  # noqa: BLE001 - includes Rust panics
+                await self._fail(error, context)
 
         return grpc.unary_stream_rpc_method_handler(handle, response_serializer=_encode)
+
+    async def _fail(self, error: BaseException, context: RawContext) -> NoReturn:
+        """Ends a call with the status for `error`, unless it was aborted or cancelled already."""
+        if isinstance(error, aio.BaseError) or not is_failure(error):
+            raise error
+        if not isinstance(error, UnauthenticatedError | DeniedError):
+            self.on_failure(error)
+        if type(error) in _STATUS:
+            await abort(context, _STATUS[type(error)], str(error))
+        message = _DAMAGED if isinstance(error, DamagedLogError) else _FAILED
+        await abort(context, grpc.StatusCode.UNAVAILABLE, message)
 
     @contextmanager
     def _witnessed(

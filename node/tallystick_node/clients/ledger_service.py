@@ -14,15 +14,13 @@ codes inside the response. gRPC status codes describe only the call itself:
 import asyncio
 from collections.abc import AsyncIterator, Callable, Coroutine
 from dataclasses import dataclass
-from typing import Any, Final, TypeAlias
+from typing import Any, TypeAlias
 
 import grpc
 from grpc import aio
 
-from tallystick_ledger.encoding.envelope import HEADER
 from tallystick_ledger.limits import ID_BYTES
 from tallystick_ledger.records import Scope
-from tallystick_ledger.state_rows import KeyRow, Table
 from tallystick_node.clients import access
 from tallystick_node.clients.authentication import Caller, Handler, RawContext, abort
 from tallystick_node.clients.direct_connections import DirectConnections
@@ -36,9 +34,6 @@ from tallystick_node.writing.pipeline import Pipeline
 from tallystick_proto.transport import wire
 from tallystick_proto.transport.wire import WireError
 from tallystick_proto.v1 import ledger_pb2 as pb
-
-# The position of the signer's key in an envelope header (format.md 5 and 10).
-_SIGNER: Final = HEADER.slice_of("signer")
 
 # This type is generic only for the type checker.
 SubmitContext: TypeAlias = "aio.ServicerContext[bytes, wire.SubmitResponse]"
@@ -163,10 +158,10 @@ class LedgerService(ReadService):
         before = self.reads.next_sequence
         # Read before the lookup, so that a NEVER response is conservative.
         log_time_ns = self.reads.log_time_ns
-        found = await self.lookups.run(
+        found, signer = await self.lookups.run(
             reader.principal, lambda: self._find(request, reader.principal)
         )
-        if found is not None and access.may_read_envelope(reader, self._principal_of(found)):
+        if found is not None and access.may_read_envelope(reader, signer):
             return envelope_message(found, before)
         if found is not None and is_anybodys:
             presence = pb.GetEnvelopeResponse.NOT_YOURS
@@ -182,26 +177,23 @@ class LedgerService(ReadService):
                 presence = pb.GetEnvelopeResponse.NEVER
         return pb.GetEnvelopeResponse(presence=presence, next_sequence=before)
 
-    def _find(self, request: pb.GetEnvelopeRequest, asker: bytes) -> FoundEnvelope | None:
-        """Finds the requested envelope, trying the caller's own principal first.
+    def _find(
+        self, request: pb.GetEnvelopeRequest, asker: bytes
+    ) -> tuple[FoundEnvelope | None, bytes | None]:
+        """Returns the requested envelope and its principal, trying the caller's own first.
 
         Reads, hashes and parses a block of up to 1 MiB.
         """
-        if request.WhichOneof("by") == "sequence":
-            return self.reads.find(request.sequence)
         key = request.key
-        found = self.reads.find_by_id(key.principal or asker, key.envelope_id)
-        if found is None and not key.principal:
-            found = self.reads.find_first_by_id(key.envelope_id)
-        return found
-
-    def _principal_of(self, found: FoundEnvelope) -> bytes | None:
-        """Returns the principal whose key signed the envelope, or None if unknown.
-
-        A key never changes its principal, so the current state is valid for old envelopes.
-        """
-        row = self.kernel.row(Table.KEY, found.envelope[_SIGNER])
-        return None if row is None else KeyRow.decode(row).principal
+        if request.WhichOneof("by") == "sequence":
+            found = self.reads.find(request.sequence)
+        else:
+            found = self.reads.find_by_id(key.principal or asker, key.envelope_id)
+            if found is None and not key.principal:
+                found = self.reads.find_first_by_id(key.envelope_id)
+        if found is None:
+            return None, None
+        return found, self.reads.principal_of(found.envelope, found.first_sequence, found.code)
 
     async def get_status(
         self, request: pb.GetStatusRequest, caller: Caller, context: RawContext

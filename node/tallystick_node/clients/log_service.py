@@ -9,18 +9,15 @@ verifies the blocks against a signed checkpoint.
 from dataclasses import dataclass
 
 import grpc
-import structlog
 
 from tallystick_node.clients import access
 from tallystick_node.clients.authentication import Caller, RawContext, abort
 from tallystick_node.clients.read_service import ReadService, Work
-from tallystick_node.errors import DamagedLogError, DamagedSegmentError
+from tallystick_node.errors import DamagedLogError
 from tallystick_node.limits import MAX_PAGE_BYTES
 from tallystick_node.reading.shared_threads import SharedThreads
 from tallystick_node.storage import Store
 from tallystick_proto.v1 import ledger_pb2 as pb
-
-_log = structlog.get_logger(__name__)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -49,11 +46,7 @@ class LogService(ReadService):
         try:
             return await self.lookups.run(reader.principal, lambda: self._page(first, end))
         except DamagedLogError as error:
-            # Do not crash, as with a peer's request: the quorum may depend on this node.
-            if not isinstance(error, DamagedSegmentError):  # the scrubber repairs segments
-                _log.exception(
-                    "the log is damaged; run `tallystick node repair`", index=error.index
-                )
+            self.authenticator.on_failure(error)
             await abort(
                 context, grpc.StatusCode.DATA_LOSS, "this part of the log is corrupt on this node"
             )

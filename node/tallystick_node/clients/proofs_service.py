@@ -11,21 +11,18 @@ from dataclasses import dataclass
 from typing import Final, TypeVar
 
 import grpc
-import structlog
 
 from tallystick_ledger.limits import ID_BYTES
 from tallystick_ledger.proofs.checkpoints import Checkpoint
 from tallystick_node.clients.access import Sight
 from tallystick_node.clients.authentication import Caller, RawContext, abort
 from tallystick_node.clients.read_service import ReadService, Work, wait_for_state
-from tallystick_node.errors import DamagedLogError
 from tallystick_node.fair_queue import host_of
 from tallystick_node.reading.history_pages import HistoryReads, Listing, shows_record
 from tallystick_node.reading.membership_proofs import MembershipProofs
 from tallystick_node.reading.proofs import NoSuchTreeError, NotReachedError, Proofs
 from tallystick_proto.v1 import ledger_pb2 as pb
 
-_log = structlog.get_logger(__name__)
 _INVALID: Final = grpc.StatusCode.INVALID_ARGUMENT
 _Proof = TypeVar("_Proof")
 
@@ -102,10 +99,3 @@ async def _proved(work: Awaitable[_Proof], context: RawContext) -> _Proof:
         await abort(context, grpc.StatusCode.UNAVAILABLE, str(error))
     except NoSuchTreeError as error:
         await abort(context, _INVALID, str(error))
-    except DamagedLogError as error:
-        _log.error("failed to build a proof from the log", why=str(error))
-        await abort(
-            context,
-            grpc.StatusCode.INTERNAL,
-            "failed to build the proof: this node's log is corrupt",
-        )

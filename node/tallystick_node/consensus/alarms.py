@@ -1,6 +1,7 @@
-"""Reports consensus alarms as metrics, log lines and evidence files."""
+"""Reports alarms as metrics, log lines and evidence files."""
 
 import time
+import traceback
 from collections.abc import Callable
 from pathlib import Path
 from typing import Final
@@ -56,6 +57,12 @@ class Alarms:
         bad, now_ns = alarm.evidence, self._clock_ns()
         if bad is not None:
             self._off_loop(lambda: self._keep(alarm, bad, now_ns))
+
+    def request_failed(self, error: BaseException) -> None:
+        """Raises an alarm for an error that failed a client's request, and says where it arose."""
+        frames = traceback.extract_tb(error.__traceback__, limit=-1)
+        place = "".join(f" ({Path(each.filename).name}:{each.lineno})" for each in frames)
+        self.alarm(Alarm(AlarmKind.FAILED_REQUEST, 0, 0, f"{type(error).__name__}: {error}{place}"))
 
     def refused(self, frame: Refused) -> None:
         """Counts a rejected frame and logs it at a limited rate."""

@@ -164,6 +164,7 @@ class Replica:
             config.directory, metrics.replica, clock_ns=machine.clock_ns, off_loop=self._reader.put
         )
         self.alarm = self._alarms.alarm
+        self.request_failed = self._alarms.request_failed
         self.fitness = self._make_fitness()
         self.fitness.change_members(membership)
         self.links = connections(

@@ -151,7 +151,7 @@ class AuditLog:
             if self._file is None:
                 self._file = AuditLogFile(self._path, time.time_ns())
             return work(self._file)
-        except (sqlite3.Error, OSError) as error:
+        except Exception as error:  # any that reached the worker would stop the node
             # corruption, not a subclass such as a full disk
             if type(error) is sqlite3.DatabaseError:
                 self._set_aside(error)

@@ -2,8 +2,8 @@
 
 The index yields sequence numbers with a tag each, and the tags decide most filters. The remaining
 candidates are read from the log's blocks and checked against the rest of the filter. A page ends at
-the first of four limits: records, response bytes, log bytes read or postings scanned. Its position
-tells the next page where to resume.
+the first of five limits: records, response bytes, log bytes read, postings scanned or time. Its
+position tells the next page where to resume.
 
 A page reveals only what concerns the account. If another principal's record triggered the expiry of
 the account's hold or the automatic closing of its channel, only that effect is shown, not the
@@ -13,7 +13,7 @@ record. Visible records include their CONT records on request.
 import hashlib
 import struct
 from bisect import bisect_left
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import groupby
 from typing import Final
@@ -30,17 +30,16 @@ from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import NO_ID, EnvelopeId, LedgerId, PrincipalId, object_id
 from tallystick_ledger.limits import EFFECT_BYTES, RECORD_BYTES
 from tallystick_ledger.records import Kind
-from tallystick_ledger.state_rows import KeyRow, Table
-from tallystick_node.applying.applied_rows import AppliedBlock
+from tallystick_node.applying.applied_rows import AppliedBlock, index_of, read_block
 from tallystick_node.applying.history_index import History
-from tallystick_node.errors import DamagedLogError, DamagedSegmentError, NodeError
-from tallystick_node.fatal_errors import fatal
+from tallystick_node.errors import DamagedLogError, NodeError
 from tallystick_node.limits import (
     HISTORY_READERS,
     MAX_PAGE_BLOCK_BYTES,
     MAX_PAGE_BYTES,
     MAX_PAGE_CANDIDATES,
     MAX_PAGE_COMPARED,
+    MAX_PAGE_S,
 )
 from tallystick_node.reading.shared_threads import SharedThreads
 from tallystick_node.storage import Store
@@ -49,7 +48,6 @@ _CUT: Final = struct.Struct("<IIQ16s32s128s")
 _ROW: Final = struct.Struct("<QQQHHI16s32s16s128s16s")
 # Kinds that create an object between two accounts, whose id the other party needs too.
 _MAKING: Final = frozenset({Kind.RESERVE, Kind.MANDATE, Kind.CHANNEL, Kind.GRANT})
-_PRINCIPAL: Final = KeyRow.LAYOUT.slice_of("principal")
 _EFFECT: Final = struct.Struct("<HHI16s16s")
 _CONT_COUNT: Final = slice(4, 6)  # in a record
 _TOKEN: Final = struct.Struct("<BQ16s")
@@ -167,8 +165,10 @@ class Page:
 class HistoryReads:
     """Runs history queries on a thread pool with a fair queue per principal."""
 
-    def __init__(self, *, kernel: Kernel, store: Store, history: History) -> None:
-        self._kernel = kernel
+    def __init__(
+        self, *, kernel: Kernel, store: Store, history: History, monotonic_s: Callable[[], float]
+    ) -> None:
+        self._monotonic_s = monotonic_s
         self._ledger_id = LedgerId(kernel.ledger_id)
         self._store = store
         self._history = history
@@ -187,14 +187,6 @@ class HistoryReads:
         """
         return await self._turns.run(party, lambda: self._page(listing, low, high, limit))
 
-    def _page(self, listing: Listing, low: int, high: int, limit: int) -> Page:
-        try:
-            return self._make_page(listing, *self._within_time(listing, low, high), limit)
-        except DamagedSegmentError:
-            raise  # the scrubber repairs it, and the caller can ask another node
-        except DamagedLogError as error:
-            fatal("history", error)  # a node that lost acknowledged data must stop
-
     def _within_time(self, listing: Listing, low: int, high: int) -> tuple[int, int]:
         if listing.since_ns:
             low = max(low, self._store.sequence_of_time(listing.since_ns, high))
@@ -202,7 +194,9 @@ class HistoryReads:
             high = min(high, self._store.sequence_of_time(listing.until_ns, high))
         return low, high
 
-    def _make_page(self, listing: Listing, low: int, high: int, limit: int) -> Page:
+    def _page(self, listing: Listing, low: int, high: int, limit: int) -> Page:
+        until_s = self._monotonic_s() + MAX_PAGE_S
+        low, high = self._within_time(listing, low, high)
         if low >= high:
             return Page()
         if listing.counterparty:
@@ -221,7 +215,7 @@ class HistoryReads:
                 effects += own_effects
                 conts.append(own_conts)
                 size += len(row) + EFFECT_BYTES * len(own_effects) + len(own_conts)
-            if len(records) >= limit or size >= MAX_PAGE_BYTES:
+            if len(records) >= limit or size >= MAX_PAGE_BYTES or self._monotonic_s() >= until_s:
                 break
         last = wanted[looked_at - 1][0] if looked_at < len(wanted) else end
         position = None if last is None else last + (not listing.newest_first)
@@ -302,11 +296,11 @@ class HistoryReads:
         The row is empty for a candidate that does not match the filter.
         """
         size = 0
-        for index, group in groupby(wanted, lambda each: self._index_of(each[0])):
+        for index, group in groupby(wanted, lambda each: index_of(self._store, each[0])):
             if size >= MAX_PAGE_BLOCK_BYTES:
                 return
             postings = list(group)
-            block = self._block(index)
+            block = read_block(self._store, index)
             size += len(block.content)
             sequences = struct.pack(f"<{len(postings)}Q", *(each for each, _ in postings))
             cuts = _CUT.iter_unpack(cut_records(block.content, sequences))
@@ -356,29 +350,16 @@ class HistoryReads:
                 bytes(128),
             )
         elif kind in _MAKING and code == Code.OK:
-            made = self._derived(signer, envelope_id, index)
+            made = self._created_id(envelope_id, first, index)
         head = (sequence, block.timestamp_ns(sequence), first, flags, 0, len(effects))
         return _ROW.pack(*head, envelope_id, signer, result, record, made), effects
 
-    def _derived(self, signer: bytes, envelope_id: bytes, index: int) -> bytes:
+    def _created_id(self, envelope_id: bytes, first_sequence: int, index: int) -> bytes:
         """Returns the id of the object that a record created (format.md section 4)."""
-        key = self._kernel.row(Table.KEY, signer)
-        if key is None:
-            fatal("history", f"the signing key {signer.hex()} of an applied envelope was not found")
-        principal = PrincipalId(key[_PRINCIPAL])
-        return object_id(self._ledger_id, principal, EnvelopeId(envelope_id), index)
-
-    def _index_of(self, sequence: int) -> int:
-        index = self._store.index_of_sequence(sequence)
-        if index is None:
-            fatal("history", f"record {sequence} is in the history index, but not in any block")
-        return index
-
-    def _block(self, index: int) -> AppliedBlock:
-        payload = self._store.payload(index)
-        if payload is None:
-            fatal("history", f"applied entry {index} is missing from the log")
-        return AppliedBlock(payload, self._store.applied_rows(index))
+        principal = self._store.principal_of(envelope_id, first_sequence)
+        if principal is None:
+            raise DamagedLogError(f"the envelope at record {first_sequence} is not in the id index")
+        return object_id(self._ledger_id, PrincipalId(principal), EnvelopeId(envelope_id), index)
 
 
 def shows_record(page: Page) -> bool:

@@ -10,8 +10,8 @@ Invariants:
 
 1. Only applied entries are signed, and only at block boundaries.
 2. Before a signature is released, the size and root of a tree that contains the signed one are
-   synced to disk. After a restart, the tree must still have that root at that size, or the process
-   terminates: a node that signs two conflicting logs is worse than one that is down.
+   synced to disk. After a restart, the tree must still have that root at that size, or the node
+   signs nothing more: it must never sign two conflicting logs.
 3. A cosignature's timestamp is the log time of the tree's last block, so it is the same whenever it
    is requested.
 """
@@ -37,7 +37,6 @@ from tallystick_ledger.proofs.leaf import Leaf
 from tallystick_ledger.proofs.receipts import Path, ProvedEffect, SignedReceipt
 from tallystick_ledger.proofs.signed_notes import Note
 from tallystick_node.errors import DamagedLogError, NodeError
-from tallystick_node.fatal_errors import fatal
 from tallystick_node.limits import (
     CHECKPOINT_INTERVAL_S,
     CHECKPOINT_WRITE_INTERVAL_S,
@@ -180,8 +179,7 @@ class Proofs:
                     "caught up to that size yet"
                 )
             if merkle_tiles.root(read, signed_size) != root:
-                fatal(
-                    "proofs",
+                raise DamagedLogError(
                     f"the log of {signed_size} envelopes differs from the one that this node "
                     "signed earlier",
                 )

@@ -15,22 +15,26 @@ import heapq
 import itertools
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Protocol, TypeVar
+from typing import Final, Protocol, TypeVar
 
 from tallystick_core import Kernel
 
+from tallystick_ledger.codes import Code
+from tallystick_ledger.encoding.envelope import HEADER
 from tallystick_ledger.limits import (
     ENVELOPE_PREFIX_BYTES,
     RECORD_BYTES,
 )
-from tallystick_node.applying.applied_rows import AppliedBlock
-from tallystick_node.errors import DamagedLogError, DamagedSegmentError, NodeError
-from tallystick_node.fatal_errors import fatal
+from tallystick_ledger.state_rows import KeyRow, Table
+from tallystick_node.applying.applied_rows import AppliedBlock, index_of, read_block
+from tallystick_node.errors import DamagedLogError, NodeError
 from tallystick_node.limits import MAX_QUICK_ROWS, READS_OF_ONE_STATE, STATE_READERS
 from tallystick_node.reading.shared_threads import SharedThreads
 from tallystick_node.storage import Store
 
 Rows = TypeVar("Rows")
+_ID: Final = HEADER.slice_of("envelope_id")
+_SIGNER: Final = HEADER.slice_of("signer")
 
 
 class ReadTimeoutError(NodeError):
@@ -222,23 +226,29 @@ class Reads:
         return None if first is None else self.find(first)
 
     def find(self, sequence: int) -> FoundEnvelope | None:
+        """Returns the envelope that contains a record, or None if no such record is applied.
+
+        Raises:
+            DamagedLogError: The record cannot be read.
+        """
         if not 0 < sequence < self._next_sequence:
             return None
-        index = self._store.index_of_sequence(sequence)
-        if index is None:
-            return None
-        try:
-            block = self._store.payload(index)
-        except DamagedSegmentError:
-            raise  # the scrubber repairs it, and the caller can ask another node
-        except DamagedLogError as error:
-            fatal("reads", error)  # a node that lost acknowledged data must stop
-        if block is None:
-            return None
-        return _cut_out(AppliedBlock(block, self._store.applied_rows(index)), sequence)
+        return _cut_out(read_block(self._store, index_of(self._store, sequence)), sequence)
+
+    def principal_of(self, envelope: bytes, first_sequence: int, code: int) -> bytes | None:
+        """Returns the principal that signed an envelope in the log, or None if it is unknown."""
+        if code not in (Code.DUPLICATE, Code.ID_CONFLICT):
+            return self._store.principal_of(envelope[_ID], first_sequence)
+        # Only the id's first use is indexed. If others copied the id, the key has to decide.
+        uses = self._store.uses_of_id(envelope[_ID])
+        earlier = [principal for first, principal in uses if first < first_sequence]
+        if len(earlier) == 1:
+            return earlier[0]
+        key = self._kernel.row(Table.KEY, envelope[_SIGNER])
+        return None if key is None else KeyRow.decode(key).principal
 
 
-def _cut_out(block: AppliedBlock, sequence: int) -> FoundEnvelope | None:
+def _cut_out(block: AppliedBlock, sequence: int) -> FoundEnvelope:
     for position, (first, count, offset) in enumerate(block.envelopes()):
         if first <= sequence < first + count:
             size = ENVELOPE_PREFIX_BYTES + RECORD_BYTES * count
@@ -253,4 +263,4 @@ def _cut_out(block: AppliedBlock, sequence: int) -> FoundEnvelope | None:
                 results=block.results_of(first, count),
                 effects=block.applied.effects_of(position),
             )
-    return None
+    raise DamagedLogError(f"record {sequence} is not in the block that the index names")

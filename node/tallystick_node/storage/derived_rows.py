@@ -158,10 +158,7 @@ class DerivedRows(NameRows, OperatorRows, MembershipChangeRows, TreeRows):
 
         Both ids have 16 bytes. `envelope_id` is in header byte order (little-endian).
         """
-        owned = envelope_id[::-1] + principal
-        return next(
-            (sequence for run in self._runs_of(envelope_id) for sequence in _find(run, owned)), None
-        )
+        return next((first for first, _ in self.uses_of_id(envelope_id, principal)), None)
 
     def find_first_id(self, envelope_id: bytes) -> int | None:
         """Returns the first sequence number of the earliest envelope with this id, or None.
@@ -169,11 +166,23 @@ class DerivedRows(NameRows, OperatorRows, MembershipChangeRows, TreeRows):
         Ids are random, but another principal may have copied one. `envelope_id` is in header byte
         order (little-endian).
         """
-        wanted = envelope_id[::-1]
-        return min(
-            (sequence for run in self._runs_of(envelope_id) for sequence in _find(run, wanted)),
-            default=None,
-        )
+        return min((first for first, _ in self.uses_of_id(envelope_id)), default=None)
+
+    def principal_of(self, envelope_id: bytes, first_sequence: int) -> bytes | None:
+        """Returns the principal that used up this id at `first_sequence`, or None.
+
+        Unlike the state, the index keeps it after the signing key is evicted.
+        """
+        uses = self.uses_of_id(envelope_id)
+        return next((principal for first, principal in uses if first == first_sequence), None)
+
+    def uses_of_id(self, envelope_id: bytes, principal: bytes = b"") -> Iterator[tuple[int, bytes]]:
+        """Yields the first sequence number and the principal of each envelope that used up this id.
+
+        An empty `principal` matches all.
+        """
+        for run in self._runs_of(envelope_id):
+            yield from _find(run, envelope_id[::-1] + principal)
 
     def _runs_of(self, envelope_id: bytes) -> Iterator[bytes]:
         """Yields the id index rows whose range includes `envelope_id`."""
@@ -215,12 +224,12 @@ def _run_key(run: bytes, index_bytes: bytes) -> bytes:
     return run[-ID_ROW_BYTES:][:ID_BYTES] + run[:ID_BYTES] + index_bytes
 
 
-def _find(run: bytes, owned: bytes) -> Iterator[int]:
-    """Yields the sequence numbers of the rows in `run` that start with `owned`."""
+def _find(run: bytes, owned: bytes) -> Iterator[tuple[int, bytes]]:
+    """Yields the sequence number and principal of each row that starts with `owned`."""
     starts = range(0, len(run), ID_ROW_BYTES)
     position = bisect_left(starts, owned, key=lambda at: run[at : at + _OWNED_ID_BYTES])
     for start in starts[position:]:
         row = run[start : start + ID_ROW_BYTES]
         if not row.startswith(owned):
             return
-        yield index_of_key(row[_OWNED_ID_BYTES:])
+        yield index_of_key(row[_OWNED_ID_BYTES:]), row[ID_BYTES:_OWNED_ID_BYTES]

@@ -16,10 +16,11 @@ Unlisted pages are leftovers from a crash, and are deleted before their keys are
 
 import struct
 from collections.abc import Iterable, Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Final, Self
 
-from tallystick_core import HistorySearch
+from tallystick_core import HistoryPageError, HistorySearch
 
 from tallystick_node.fatal_errors import fatal
 from tallystick_node.limits import HISTORY_PAGES_A_WRITE, MAX_HISTORY_LEVEL
@@ -151,10 +152,13 @@ class HistoryRows:
         """Atomically stores a catalogue and deletes the runs that it replaces."""
         self._delete([_range_of(run) for run in removed], catalogue)
 
-    def forget_catalogue(self) -> None:
-        """Durably deletes the catalogue, so that the next start rebuilds the index."""
-        self._database.rows.delete(CATALOGUE_KEY)
-        self._database.sync()
+    @contextmanager
+    def checking_history_pages(self) -> Iterator[None]:
+        """Turns a corrupt page into an UnreadableIndexError, and schedules a rebuild."""
+        try:
+            yield
+        except HistoryPageError as error:
+            self._database.history.unreadable(error)
 
     def history_cursor(self) -> Cursor:
         """Returns a cursor over a consistent snapshot of the history index."""

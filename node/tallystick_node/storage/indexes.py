@@ -1,9 +1,9 @@
-"""Read access to the indexes derived from the log. Any read error is fatal.
+"""Read access to the indexes derived from the log.
 
 A RocksDB iterator looks the same at the end of the data and at an unreadable block; only `status`
 distinguishes them. Reporting "not found" for "unreadable" could make clients pay twice. Indexes are
-therefore read only through `Index` and `Cursor`, which always check the status and terminate the
-process on an error.
+therefore read only through `Index` and `Cursor`, which always check the status and raise
+UnreadableIndexError. That fails the request, or stops the node if it was applying a block.
 
 If the index is corrupt, a restart would fail the same way. So a `REBUILD` file is created first,
 and the next start discards all indexes and replays the log.
@@ -14,9 +14,10 @@ from typing import Final, NoReturn
 
 import structlog
 from rocksdict import Rdict
+from tallystick_core import HistoryPageError
 
 from tallystick_node.directory_sync import sync_directory
-from tallystick_node.fatal_errors import fatal
+from tallystick_node.errors import UnreadableIndexError
 
 REBUILD_FILE: Final = "REBUILD"
 # RocksDB's messages for corrupt data and unreadable sectors. Other errors, such as too many open
@@ -27,7 +28,7 @@ _log = structlog.get_logger(__name__)
 
 
 class Cursor:
-    """An iterator over a snapshot of an index, which treats read errors as fatal."""
+    """An iterator over a snapshot of an index, which checks for read errors."""
 
     def __init__(self, index: "Index", rocks: Rdict) -> None:
         self._index = index
@@ -38,7 +39,7 @@ class Cursor:
         self.prev = self._rows.prev
 
     def valid(self) -> bool:
-        """Returns whether the cursor is on a row. Terminates the process on a read error."""
+        """Returns whether the cursor is on a row. Raises UnreadableIndexError."""
         if self._rows.valid():
             return True
         try:
@@ -72,7 +73,7 @@ class Index:
         return Cursor(self, self._rocks)
 
     def get(self, key: bytes) -> bytes | None:
-        """Returns the value for `key`, or None. Terminates the process on a read error."""
+        """Returns the value for `key`, or None. Raises UnreadableIndexError."""
         try:
             value: bytes | None = self._rocks.get(key)
         except Exception as error:  # noqa: BLE001 - rocksdict raises nothing more precise
@@ -80,14 +81,15 @@ class Index:
         return value
 
     def unreadable(self, error: Exception) -> NoReturn:
-        """Terminates the process, after scheduling a rebuild if the index is corrupt."""
+        """Raises UnreadableIndexError, after scheduling a rebuild if the index is corrupt."""
         note_damage(self._directory, error)
-        fatal(f"index {self._name}", error)
+        raise UnreadableIndexError(f"index {self._name}: {error}; restart the node") from error
 
 
 def note_damage(directory: Path, error: Exception) -> None:
     """Schedules an index rebuild for the next start if `error` indicates corruption."""
-    if not any(word in str(error) for word in _DAMAGE):
+    is_damage = isinstance(error, HistoryPageError) or any(word in str(error) for word in _DAMAGE)
+    if not is_damage or must_rebuild(directory):
         return
     _log.error("an index is damaged; all indexes will be rebuilt at the next start", why=str(error))
     (directory / REBUILD_FILE).touch(mode=0o600)

@@ -5,9 +5,9 @@ resend anything, so the cost is bounded:
 
 - By first sequence number, while the kernel still knows the id: each block is read and parsed once
   per message, up to `MAX_ORIGINAL_BYTES` of blocks.
-- By header, once the envelope has expired and only the on-disk index may know the id: a lookup
-  reads all id runs of that time span, so it requires a valid signature and is limited to
-  `MAX_ID_LOOKUP_S`.
+- By header, once the envelope has expired or its key was evicted, so that only the on-disk index
+  may know the id: a lookup reads all id runs of that time span, so it requires a valid signature
+  and is limited to `MAX_ID_LOOKUP_S`.
 
 Envelopes beyond the budget get OVERLOADED, and each retry has fewer left. One thread does all
 lookups, message by message, which keeps the event loop free.
@@ -22,7 +22,8 @@ retry, and `undecided_until_ns` tells the ticker how far log time must advance.
 import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Final
+from functools import partial
+from typing import Final, TypeVar
 
 from tallystick_core import Kernel
 
@@ -33,9 +34,8 @@ from tallystick_ledger.limits import (
     ENVELOPE_PREFIX_BYTES,
 )
 from tallystick_ledger.state_rows import KeyRow, Table
-from tallystick_node.applying.applied_rows import AppliedBlock
-from tallystick_node.errors import DamagedLogError, DamagedSegmentError
-from tallystick_node.fatal_errors import fatal
+from tallystick_node.applying.applied_rows import AppliedBlock, index_of, read_block
+from tallystick_node.errors import DamagedLogError
 from tallystick_node.limits import (
     MAX_ID_LOOKUP_S,
     MAX_ORIGINAL_BYTES,
@@ -54,6 +54,7 @@ _KEY: Final = HEADER.slice_of("signer")
 _ID: Final = HEADER.slice_of("envelope_id")
 _VALID_UNTIL: Final = HEADER.slice_of("valid_until_ns")
 _KEY_PRINCIPAL: Final = KeyRow.LAYOUT.slice_of("principal")
+_Found = TypeVar("_Found")
 
 
 @dataclass(kw_only=True, eq=False)
@@ -61,7 +62,8 @@ class DuplicateLookup:
     """Reads the original results of duplicate and expired envelopes on a thread.
 
     Call its methods on the event loop. `wait` is `Reads.wait_for_sequence`. `undecided_until_ns` is
-    the latest `valid_until` of any envelope whose TOO_LATE was deferred.
+    the latest `valid_until` of any envelope whose TOO_LATE was deferred. `on_failure` is called
+    with the error of a failed read.
     """
 
     kernel: Kernel
@@ -69,6 +71,7 @@ class DuplicateLookup:
     wait: WaitForSequence
     monotonic_s: Callable[[], float] = time.monotonic
     undecided_until_ns: int = 0
+    on_failure: Callable[[BaseException], None] = lambda _: None
 
     def __post_init__(self) -> None:
         self._thread = SharedThreads(1, "earlier answers")
@@ -76,26 +79,36 @@ class DuplicateLookup:
 
     async def by_sequence(self, first_sequences: Sequence[int]) -> Mapping[int, Original | Code]:
         """Returns the original results of the envelopes that start at these sequence numbers, up to
-        a limit on reads. One in a damaged segment gets UNAVAILABLE, which leaves its outcome open.
+        a limit on reads. One that cannot be read gets UNAVAILABLE, which leaves its outcome open.
 
         Raises:
             ReadTimeoutError: The newest block's rows were not written in time.
         """
         await self.wait(max(first_sequences), ORIGINAL_WAIT_S)
-        return await self._thread.run(None, lambda: self._read(sorted(set(first_sequences))))
+        return await self._run(partial(self._read, sorted(set(first_sequences))))
 
     async def by_header(self, envelopes: Sequence[bytes]) -> Sequence[Original | Code]:
-        """Returns each expired envelope's original result, or a rejection code.
+        """Returns the original result of each envelope that cannot be executed any more, or a code.
 
-        The code is TOO_LATE (it is not in the ledger and never will be), BAD_SIGNATURE, OVERLOADED
-        (still undecided, or over budget) or UNAVAILABLE (this node lacks the old log, so try
-        another).
+        The code is TOO_LATE (it is not in the ledger and never will be), UNKNOWN_SIGNER (likewise,
+        and its key was evicted), BAD_SIGNATURE, OVERLOADED (still undecided, or over budget) or
+        UNAVAILABLE (this node cannot read the old log, so try another).
         """
-        return await self._thread.run(None, lambda: self._find(envelopes))
+        return await self._run(partial(self._find, envelopes))
+
+    async def _run(self, lookup: Callable[[list[DamagedLogError]], _Found]) -> _Found:
+        """Runs `lookup` on the thread, and reports the first failure that it has listed."""
+        failures: list[DamagedLogError] = []
+        found = await self._thread.run(None, partial(lookup, failures))
+        if failures:
+            self.on_failure(failures[0])
+        return found
 
     # -- lookup thread ---------------------------------------------------------------------------
 
-    def _read(self, wanted: Sequence[int]) -> dict[int, Original | Code]:
+    def _read(
+        self, wanted: Sequence[int], failures: list[DamagedLogError]
+    ) -> dict[int, Original | Code]:
         """Reads the original results of the envelopes at these sorted sequence numbers, up to a
         limit on reads.
         """
@@ -105,7 +118,8 @@ class DuplicateLookup:
         while at < len(wanted) and budget > 0:
             try:
                 block = self._block_of(wanted[at])
-            except DamagedSegmentError:
+            except DamagedLogError as error:
+                failures.append(error)
                 found[wanted[at]], block = Code.UNAVAILABLE, None
                 budget -= MIN_BLOCK_COST_BYTES
             end = at + 1
@@ -122,23 +136,32 @@ class DuplicateLookup:
             at = end
         return found
 
-    def _find(self, envelopes: Sequence[bytes]) -> list[Original | Code]:
+    def _find(
+        self, envelopes: Sequence[bytes], failures: list[DamagedLogError]
+    ) -> list[Original | Code]:
         until_s = self.monotonic_s() + MAX_ID_LOOKUP_S
         # Read before the lookups, so they find everything ordered up to this time.
         log_time_ns = self.kernel.status().min_next_timestamp_ns
-        return [
-            self._find_one(envelope, log_time_ns)
-            if self.monotonic_s() < until_s
-            else Code.OVERLOADED
-            for envelope in envelopes
-        ]
+        found: list[Original | Code] = [Code.OVERLOADED] * len(envelopes)
+        for number, envelope in enumerate(envelopes):
+            if self.monotonic_s() >= until_s:
+                break
+            try:
+                found[number] = self._find_one(envelope, log_time_ns)
+            except DamagedLogError as error:
+                failures.append(error)
+                found[number] = Code.UNAVAILABLE
+        return found
 
     def _find_one(self, envelope: bytes, log_time_ns: int) -> Original | Code:
-        key = self.kernel.row(Table.KEY, envelope[_KEY])
-        if key is None:
-            return Code.TOO_LATE
         if not header_signature_holds(envelope):
             return Code.BAD_SIGNATURE
+        key = self.kernel.row(Table.KEY, envelope[_KEY])
+        if key is None:
+            # An evicted key never returns, so the index decides once it has reached the state.
+            if self.kernel.status().tree_size > self.store.tree_leaf_count():
+                return Code.OVERLOADED
+            return self._indexed(envelope, b"", Code.UNKNOWN_SIGNER)
         principal, envelope_id = key[_KEY_PRINCIPAL], envelope[_ID]
         valid_until_ns = int.from_bytes(envelope[_VALID_UNTIL], "little")
         if valid_until_ns >= log_time_ns:
@@ -146,41 +169,32 @@ class DuplicateLookup:
             return Code.OVERLOADED
         if self.kernel.live_id(principal, envelope_id) is not None:
             return Code.OVERLOADED  # ordered since admission, so a retry gets DUPLICATE
-        sequence = self.store.find_id(principal, envelope_id)
-        try:
-            found = None if sequence is None else self._original_at(sequence, envelope)
-        except DamagedSegmentError:
-            return Code.UNAVAILABLE
-        return found or (Code.TOO_LATE if self.store.is_whole else Code.UNAVAILABLE)
+        return self._indexed(envelope, principal, Code.TOO_LATE)
+
+    def _indexed(self, envelope: bytes, principal: bytes, absent: Code) -> Original | Code:
+        """Returns an envelope's original result, or `absent` if the id index proves that it has
+        none. `principal` is empty if it is unknown.
+        """
+        for sequence, _ in self.store.uses_of_id(envelope[_ID], principal):
+            if found := self._original_at(sequence, envelope):
+                return found
+        return absent if self.store.is_whole else Code.UNAVAILABLE
 
     def _original_at(self, sequence: int, envelope: bytes) -> Original | None:
         """Returns the results of the envelope at `sequence` if it has the same content as the
         resubmitted one.
         """
         block = self._block_of(sequence)
-        if block is None:
-            return None
         for first, count, offset in block.envelopes():
             if first == sequence:
                 known = block.content[offset : offset + len(envelope)]
                 # One header can have many valid signatures.
                 same = _without_signature(known) == _without_signature(envelope)
                 return _original(block, first, count) if same else None
-        return None
+        raise DamagedLogError(f"the id index names record {sequence}, where no envelope starts")
 
-    def _block_of(self, sequence: int) -> AppliedBlock | None:
-        index = self.store.index_of_sequence(sequence)
-        if index is None:
-            return None
-        try:
-            content = self.store.payload(index)
-        except DamagedSegmentError:
-            raise  # the scrubber repairs it, and the caller can ask another node
-        except DamagedLogError as error:
-            fatal("originals", error)  # a node that lost acknowledged data must stop
-        if not content:
-            return None
-        return AppliedBlock(content, self.store.applied_rows(index))
+    def _block_of(self, sequence: int) -> AppliedBlock:
+        return read_block(self.store, index_of(self.store, sequence))
 
 
 def _without_signature(envelope: bytes) -> tuple[bytes, bytes]:

@@ -43,17 +43,15 @@ from tallystick_ledger.ids import EnvelopeId, id_time_ns
 from tallystick_ledger.limits import RESULT_BYTES
 from tallystick_node.applying.applied_rows import ROW_BYTES
 from tallystick_node.consensus.replica import ChainTip, CommittedEntry
-from tallystick_node.errors import NotLeaderError, ProposalRefusedError
+from tallystick_node.errors import AdmissionError, NotLeaderError, ProposalRefusedError
 from tallystick_node.fair_queue import ConnectionTable, FairQueue, Standing
-from tallystick_node.fatal_errors import fatal
+from tallystick_node.fatal_errors import fatal, is_failure
 from tallystick_node.limits import (
     BULK_BLOCK_BYTES,
     BULK_ENTRIES_IN_FLIGHT,
     CORRECTION_BYTES,
-    FAST_PATH_VERIFY_BYTES,
     MAX_BLOCK_BODY_BYTES,
     MAX_SIGNER_BYTES,
-    MAX_VERIFY_BATCH_BYTES,
     NEW_CONNECTION_BATCH_BYTES,
     SMALL_VERIFY_BYTES,
     UNVERIFIED_BYTES,
@@ -72,6 +70,7 @@ from tallystick_node.writing.responses import (
     refuse_whole,
 )
 from tallystick_node.writing.submission import Proposed, Submission
+from tallystick_node.writing.verification_batches import next_batch
 from tallystick_node.writing.verify import Verifier
 from tallystick_proto.transport.wire import LeaderHint, SubmitResponse
 
@@ -113,6 +112,7 @@ class Pipeline:
         storage_full: Returns whether the disk is too full for new writes.
         budget: The per-principal log quota, or None for no quota.
         all_know_rules: Returns whether all nodes support a rules version.
+        on_failure: Called with the error that made a request fail.
     """
 
     proposer: Proposer
@@ -126,6 +126,7 @@ class Pipeline:
     storage_full: Callable[[], bool] = lambda: False
     budget: Budget | None = None
     all_know_rules: Callable[[int], bool] = lambda _: False
+    on_failure: Callable[[BaseException], None] = lambda _: None
 
     def __post_init__(self) -> None:
         self._loop = asyncio.get_running_loop()
@@ -234,6 +235,8 @@ class Pipeline:
             if self._is_ready(submission, admission, 0):
                 self._propose([submission])
             self.metrics.verify.observe(took_s)
+        except AdmissionError as error:
+            self._fail(submission, error)
         except BaseException as error:  # noqa: BLE001 - as in `run`; includes Rust panics
             fatal("pipeline", error)
         if self.idle:  # rejected: disable the fast path, or a flood could block the loop
@@ -244,62 +247,36 @@ class Pipeline:
         """Whether verification can be deferred until the group-commit wait ends."""
         return self._group_commit.is_awaited and self._waiting.size_bytes < UNVERIFIED_BYTES
 
-    def _next_batch(self) -> tuple[Standing, list[Submission]]:
-        """Returns the next messages to verify together, all from connections with the same record
-        of valid or invalid signatures.
-
-        Small messages from new connections share a batch. A large one, or any message from a
-        suspect connection, is verified alone.
-        """
-        standing, batch = Standing.KNOWN, list[Submission]()
-        room = MAX_VERIFY_BATCH_BYTES
-        while (next_item := self._waiting.pop_fitting(room)) is not None:
-            party, submission = next_item
-            if submission.abandoned:
-                submission.reply.cancel()
-                continue
-            size = len(submission.message)
-            its = self.connections.standing(submission.connection)
-            alone = its in (Standing.SUSPECT, Standing.BARRED) or (
-                its is Standing.NEW and size > NEW_CONNECTION_BATCH_BYTES
-            )
-            if batch and (its is not standing or alone):
-                self._waiting.push_back(party, submission, size)
-                break
-            standing = its
-            batch.append(submission)
-            room = 0 if alone else room - size
-        return standing, batch
-
     async def _verify_next(self) -> None:
         """Verifies one batch of messages and proposes what is ready."""
-        standing, batch = self._next_batch()
-        if not batch:  # their clients disconnected, but other messages may be ready
-            self._order()
-            return
-        now_ns = self.clock_ns()
-        started_s = self._loop.time()
-        if standing is Standing.BARRED:
-            # It was queued before its connection was blocked.
-            self._refuse(batch[0], Code.OVERLOADED)
-        elif standing is Standing.NEW and len(batch[0].message) > NEW_CONNECTION_BATCH_BYTES:
-            await self._verify_stranger(batch[0], now_ns)
-        else:
-            messages = [submission.message for submission in batch]
-            size = sum(map(len, messages))
-            if size <= SMALL_VERIFY_BYTES:
-                admission = self.verifier.check(messages, now_ns)
-            # Not with a backlog, where inline batches would starve the event loop.
-            elif (
-                size <= FAST_PATH_VERIFY_BYTES and standing is Standing.KNOWN and not self._waiting
-            ):
-                admission = await self.verifier.check_fast_path(messages, now_ns)
-            else:
-                admission = await self.verifier.check_in_thread(messages, now_ns)
-            for position, submission in enumerate(batch):
-                self._verified(submission, admission, position)
-        self.metrics.verify.observe(self._loop.time() - started_s)
+        standing, batch = next_batch(self._waiting, self.connections)
+        if batch:  # otherwise their clients disconnected, but other messages may be ready
+            started_s = self._loop.time()
+            await self._verify(standing, batch)
+            self.metrics.verify.observe(self._loop.time() - started_s)
         self._order()
+
+    async def _verify(self, standing: Standing, batch: list[Submission]) -> None:
+        now_ns = self.clock_ns()
+        try:
+            if standing is Standing.BARRED:
+                # It was queued before its connection was blocked.
+                self._refuse(batch[0], Code.OVERLOADED)
+            elif standing is Standing.NEW and len(batch[0].message) > NEW_CONNECTION_BATCH_BYTES:
+                await self._verify_stranger(batch[0], now_ns)
+            else:
+                # Not inline with a backlog, where such batches would starve the event loop.
+                is_quiet = standing is Standing.KNOWN and not self._waiting
+                messages = [submission.message for submission in batch]
+                admission = await self.verifier.check_batch(messages, now_ns, is_quiet=is_quiet)
+                for position, submission in enumerate(batch):
+                    self._verified(submission, admission, position)
+        except AdmissionError as error:
+            if len(batch) == 1:
+                self._fail(batch[0], error)
+            else:  # only the message that caused it may fail
+                for submission in batch:
+                    await self._verify(standing, [submission])
 
     async def _verify_stranger(self, submission: Submission, now_ns: int) -> None:
         """Verifies a large message from a new connection, sampling its signatures first."""
@@ -570,10 +547,11 @@ class Pipeline:
             return
         try:
             answer = await answer_mixed(admission, submission.position, share, self.originals)
-        except Exception:
+        except BaseException as error:
+            if not is_failure(error):
+                raise
             # Nothing awaits this task, so it must always respond. A resend reveals the outcome.
-            log.exception("failed to build the response")
-            self._give_up(submission)
+            self._fail(submission, error)
             return
         log_time_ns = self.proposer.tip.min_next_timestamp_ns
         if Code.TOO_LATE in answer.outcomes[0 :: OUTCOME.size] and log_time_ns >= self.clock_ns():
@@ -586,6 +564,10 @@ class Pipeline:
             )
         if not submission.reply.done():
             submission.reply.set_result(answer)
+
+    def _fail(self, submission: Submission, error: BaseException) -> None:
+        self.on_failure(error)
+        self._give_up(submission)
 
     def _give_up(self, submission: Submission) -> None:
         """Responds with UNAVAILABLE: the outcome is unknown, and the client should retry."""

@@ -2,9 +2,9 @@
 
 The layouts match SubmitResponse in ledger.proto: a 32-byte outcome per envelope, and a 16-byte
 result per record of each ordered envelope. Newly ordered envelopes take their results from the
-applied block. A duplicate gets its original results, and an expired envelope may be a duplicate.
-Both are looked up within a budget (`Lookups`, duplicate_lookup.py), beyond which the client is
-asked to retry.
+applied block. A duplicate gets its original results, and an envelope that has expired or whose key
+was evicted may be a duplicate. These are looked up within a budget (`Lookups`,
+duplicate_lookup.py), beyond which the client is asked to retry.
 
 Nothing here loops over records, and envelopes are handled in runs of equal codes: a message can
 hold 2,730 envelopes, and having them all rejected costs the sender nothing.
@@ -57,11 +57,7 @@ class Lookups(Protocol):
         """
 
     async def by_header(self, envelopes: Sequence[bytes]) -> Sequence[Original | Code]:
-        """Returns each expired envelope's original result, or a rejection code.
-
-        The code is TOO_LATE (it is not in the ledger and never will be), BAD_SIGNATURE or
-        OVERLOADED (still undecided, or over budget).
-        """
+        """Returns the original result or a code for envelopes that cannot be executed any more."""
 
 
 @dataclass(slots=True)
@@ -106,7 +102,6 @@ async def answer_mixed(
     `position` is the message's in `admission`, which covers its batch.
     """
     parts: list[_Now | _Before | _Late] = []
-    late: list[bytes] = []
     firsts = memoryview(admission.original(position)).cast("Q")
     ordered = _Ordered(share, memoryview(admission.record_counts(position)).cast("I"))
     for code, start, end in _runs(admission.codes(position)):
@@ -117,13 +112,13 @@ async def answer_mixed(
         elif code in _KEY_IS_OVER:
             parts.extend(_refused_for_key(admission, position, range(start, end)))
         elif code == Code.TOO_LATE:
-            parts.extend(map(_Late, range(len(late), len(late) + end - start)))
-            late.extend(admission.envelope(position, number) for number in range(start, end))
+            parts.extend(map(_Late, range(start, end)))
         else:
             parts.append(_Now(refusal_outcome(code) * (end - start), b""))
     wanted = [part.first_sequence for part in parts if isinstance(part, _Before)]
     known = await lookups.by_sequence(wanted) if wanted else {}
-    decided = await lookups.by_header(late) if late else ()
+    late = [admission.envelope(position, part.number) for part in parts if isinstance(part, _Late)]
+    decided = iter(await lookups.by_header(late) if late else ())
     outcomes, results = [], []
     retry = False
     for part in parts:
@@ -134,7 +129,7 @@ async def answer_mixed(
         found = (
             known.get(part.first_sequence, Code.OVERLOADED)
             if isinstance(part, _Before)
-            else decided[part.number]
+            else next(decided)
         )
         if isinstance(found, Original):
             outcomes.append(_duplicate_outcome(found))
@@ -158,13 +153,14 @@ class _Ordered:
         self._envelope = 0
         self._record = 0
 
-    def take(self, start: int, end: int) -> Iterator[_Now | _Before]:
+    def take(self, start: int, end: int) -> Iterator[_Now | _Before | _Late]:
         """Yields the response parts for envelopes [start, end) among those that entered the log."""
         count = end - start
         at = self._envelope * OUTCOME.size
         outcomes = self._share.outcomes[at : at + count * OUTCOME.size]
         # The low bytes suffice: no code exceeds 255 after ordering.
-        if Code.DUPLICATE not in outcomes[:: OUTCOME.size]:
+        codes = outcomes[:: OUTCOME.size]
+        if Code.DUPLICATE not in codes and Code.UNKNOWN_KEY not in codes:
             records = sum(self._record_counts[start:end])
             self._envelope += count
             yield _Now(outcomes, self._results(records))
@@ -177,6 +173,9 @@ class _Ordered:
             results = self._results(records)
             if outcome[0] == Code.DUPLICATE:
                 yield _Before(_U64.unpack_from(self._share.rows, row + ORIGINAL_OFFSET)[0])
+            elif outcome[0] == Code.UNKNOWN_KEY:
+                # The key was evicted after admission, perhaps after an earlier copy was executed.
+                yield _Late(number)
             else:
                 yield _Now(outcome, results)
 

@@ -20,7 +20,8 @@ from tallystick_core import Admission, Kernel, verify_ed25519
 from tallystick_ledger.encoding.envelope import HEADER, SIGNATURE_DOMAIN
 from tallystick_ledger.limits import ENVELOPE_HEADER_BYTES, ENVELOPE_PREFIX_BYTES
 from tallystick_ledger.signing.ed25519_zip215 import is_canonical_point
-from tallystick_node.limits import NEW_CONNECTION_SAMPLE
+from tallystick_node.errors import AdmissionError
+from tallystick_node.limits import FAST_PATH_VERIFY_BYTES, NEW_CONNECTION_SAMPLE, SMALL_VERIFY_BYTES
 
 SEED_BYTES = 32
 _KEY = HEADER.slice_of("signer")
@@ -40,7 +41,10 @@ class UnknownSigner:
 
 
 class Verifier:
-    """Admits messages and verifies their signatures, inline or on a thread."""
+    """Admits messages and verifies their signatures, inline or on a thread.
+
+    The checks change no state, so a panic in one only raises AdmissionError.
+    """
 
     def __init__(
         self,
@@ -68,9 +72,18 @@ class Verifier:
 
         Each message is one or more concatenated envelopes. The result has a code for each envelope.
         """
-        admission = self._kernel.admit(messages, now_ns)
+        admission = self._admit(messages, now_ns)
         self._verify(admission)
         return admission
+
+    async def check_batch(self, messages: list[bytes], now_ns: int, *, is_quiet: bool) -> Admission:
+        """Checks a small batch inline, a medium one too if `is_quiet`, and others on the thread."""
+        size = sum(map(len, messages))
+        if size <= SMALL_VERIFY_BYTES:
+            return self.check(messages, now_ns)
+        if size <= FAST_PATH_VERIFY_BYTES and is_quiet:
+            return await self.check_fast_path(messages, now_ns)
+        return await self.check_in_thread(messages, now_ns)
 
     async def check_in_thread(self, messages: list[bytes], now_ns: int) -> Admission:
         loop = asyncio.get_running_loop()
@@ -81,7 +94,7 @@ class Verifier:
 
         Key registrations take twenty times as long as payments, and can be resent at no cost.
         """
-        admission = self._kernel.admit(messages, now_ns)
+        admission = self._admit(messages, now_ns)
         if admission.registers_keys():
             loop = asyncio.get_running_loop()
             await loop.run_in_executor(self._executor, self._verify, admission)
@@ -93,7 +106,7 @@ class Verifier:
         """Checks a new connection's message, stopping early if all sampled signatures are
         invalid.
         """
-        admission = self._kernel.admit([message], now_ns)
+        admission = self._admit([message], now_ns)
         codes = memoryview(admission.codes(0)).cast("H")
         if admission.ok_count(0) > 2 * NEW_CONNECTION_SAMPLE:
             candidates = [number for number, code in enumerate(codes) if not code]
@@ -112,9 +125,18 @@ class Verifier:
         """Returns an unpredictable choice from `candidates`."""
         return candidates[int.from_bytes(self._entropy(8), "little") % len(candidates)]
 
+    def _admit(self, messages: list[bytes], now_ns: int) -> Admission:
+        try:
+            return self._kernel.admit(messages, now_ns)
+        except BaseException as error:
+            raise AdmissionError(repr(error)) from error
+
     def _verify(self, admission: Admission, threads: int = 0) -> None:
         seed = self._entropy(SEED_BYTES)
-        self.signatures_verified += admission.verify(seed, threads or self._threads)
+        try:
+            self.signatures_verified += admission.verify(seed, threads or self._threads)
+        except BaseException as error:
+            raise AdmissionError(repr(error)) from error
 
     def close(self) -> None:
         """Waits for the running verification and stops the thread."""

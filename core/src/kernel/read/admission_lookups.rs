@@ -21,6 +21,10 @@ impl AdmissionState for Kernel {
         })
     }
 
+    fn is_evicted(&self, key: &Key32) -> bool {
+        self.state.is_evicted(key)
+    }
+
     fn seen(&self, principal: &Id16, header: EnvelopeHeader<'_>) -> Seen {
         let Some(principal) = self.state.principals.find(*principal) else {
             return Seen::No;

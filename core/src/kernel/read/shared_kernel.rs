@@ -57,6 +57,10 @@ impl AdmissionState for Cell {
         self.read(|kernel| kernel.signer(key)).ok().flatten()
     }
 
+    fn is_evicted(&self, key: &Key32) -> bool {
+        self.read(|kernel| kernel.is_evicted(key)).unwrap_or(false)
+    }
+
     fn seen(&self, principal: &Id16, header: EnvelopeHeader<'_>) -> Seen {
         self.read(|kernel| kernel.seen(principal, header))
             .unwrap_or(Seen::No)

@@ -12,7 +12,11 @@ impl State {
     pub fn knows_key(&self, key: Key32) -> bool {
         self.keys.find(key).is_some()
             || self.recoveries.by_key.contains_key(&key)
-            || self.forgotten_keys.contains(&half_of(&key))
+            || self.is_evicted(&key)
+    }
+
+    pub fn is_evicted(&self, key: &Key32) -> bool {
+        self.forgotten_keys.contains(&half_of(key))
     }
 
     /// Returns a principal's number of keys, including the new key of a pending key recovery.
