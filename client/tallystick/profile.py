@@ -242,12 +242,11 @@ def write_profile(
     key: str | None = None,
 ) -> None:
     """Writes a profile file, storing the `ca`, `genesis` and `key` paths as given."""
-    lines = [f"endpoints = [{', '.join(_quoted(endpoint) for endpoint in endpoints)}]"]
-    lines.append("insecure = true" if ca is None else f"ca = {_quoted(ca)}")
-    lines.append(f"genesis = {_quoted(genesis)}")
-    if key is not None:
-        lines.append(f"key = {_quoted(key)}")
-    write_text(path, "\n".join(lines) + "\n")
+    import tomlkit  # noqa: PLC0415 - few programs write a profile
+
+    trust = {"insecure": True} if ca is None else {"ca": ca}
+    values = {"endpoints": [*endpoints], **trust, "genesis": genesis}
+    write_text(path, tomlkit.dumps(values if key is None else values | {"key": key}))
 
 
 def find_key(key: Path | str, profile: Path | str | None = None) -> Path:
@@ -329,8 +328,3 @@ def _read(path: Path) -> bytes:
         return path.read_bytes()
     except OSError as error:
         raise ConfigurationError(f"{path} cannot be read: {error.strerror}.") from error
-
-
-def _quoted(text: str) -> str:
-    escaped = text.replace("\\", "\\\\").replace('"', '\\"')
-    return f'"{escaped}"'

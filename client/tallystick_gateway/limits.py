@@ -99,6 +99,12 @@ MAX_READS_PER_MINUTE: Final = 120
 # Records that one page of calls searches, and how many are read at a time.
 MAX_SEARCHED_RECORDS: Final = 4_000
 HISTORY_PAGE_RECORDS: Final = 200
+# A worker reads this many pages a second in all, and one account's search runs this share of the
+# time, so that lists of calls leave the worker and the nodes to paid calls.
+HISTORY_PAGES_PER_S: Final = 40
+HISTORY_SHARE: Final = 0.25
+HISTORY_WAIT_S: Final = 30.0  # for the account's earlier searches
+MAX_CACHED_SEARCHES: Final = 200  # of at most 100 kB each
 
 # --- The console
 

@@ -16,7 +16,6 @@ The whole file is validated before the gateway starts, and an unknown setting is
 relative to the directory.
 """
 
-import json
 import logging
 import os
 import re
@@ -26,10 +25,12 @@ from typing import Annotated, Final, Literal, Self
 from urllib.parse import urlsplit
 from zoneinfo import ZoneInfo
 
+import tomlkit
 from pydantic import (
     AfterValidator,
     BeforeValidator,
     Field,
+    IPvAnyNetwork,
     PrivateAttr,
     ValidationInfo,
     field_validator,
@@ -89,12 +90,15 @@ def _percent(text: str) -> str:
 
 def _origin(text: str) -> str:
     host = r"([a-z0-9.-]+|\[[0-9a-f:]+\])"
-    found = re.fullmatch(rf"(https?)://{host}(:[0-9]{{1,5}})?/?", text.lower())
+    path = r"((?:/[\w~-][\w.~-]*)*)/?"
+    found = re.fullmatch(rf"(?ai)(https?)://{host}(:[0-9]{{1,5}})?{path}", text)
     if found is None:
-        raise ValueError("must be an address without a path, such as https://ai.example.com")
-    scheme, host, port = found.groups("")
+        raise ValueError(
+            "must be an address such as https://ai.example.com or https://example.com/ai"
+        )
+    scheme, host, port = (each.lower() for each in found.groups("")[:3])
     is_default = (scheme, port) in {("http", ":80"), ("https", ":443")}  # browsers omit these
-    return f"{scheme}://{host}{'' if is_default else port}"
+    return f"{scheme}://{host}{'' if is_default else port}{found[4]}"
 
 
 def _zone(name: str) -> str:
@@ -262,6 +266,8 @@ class Console(Section):
         time_zone: The IANA zone that defines days and months on all pages.
         notice: A line of text at the top of each page.
         node_metrics: The nodes' Prometheus addresses, for the operator's disks and certificates.
+        trusted_proxies: The networks of the proxies whose `X-Forwarded-For` is believed. None for
+            all addresses that are not public.
     """
 
     url: Annotated[str, AfterValidator(_origin)] | None = None
@@ -269,6 +275,7 @@ class Console(Section):
     time_zone: Annotated[str, AfterValidator(_zone)] = "UTC"
     notice: str = Field(default="", max_length=300)
     node_metrics: tuple[Address, ...] = ()
+    trusted_proxies: tuple[IPvAnyNetwork, ...] | None = None
 
 
 class PaymentLink(Section):
@@ -278,11 +285,14 @@ class PaymentLink(Section):
         id: Its id, such as `plink_1Nx`. Payments through other links are not credited.
         url: Its address, such as `https://buy.stripe.com/abc`.
         label: The text of its button, such as `20 USD`.
+        credit: What each payment buys, such as `20 USD`, whatever its discount, tax and quantity.
+            None for the amount paid, less tax.
     """
 
     id: str = Field(pattern=r"^plink_\w+$")
     url: str = Field(pattern=r"^https://[A-Za-z0-9.-]+/[!-~]*$")
     label: str = Field(min_length=1, max_length=60)
+    credit: _Price | None = None
 
 
 class Stripe(Section):
@@ -396,6 +406,13 @@ class Settings(Section):
             )
         if self.top_up and self.top_up.stripe and self.console is None:
             raise ValueError("top_up.stripe needs [console], which receives Stripe's events")
+        for link in self.top_up.stripe.links if self.top_up and self.top_up.stripe else ():
+            amount = rf"(?=[0.]*[1-9])[0-9]+(\.[0-9]+)?( {re.escape(self.unit)})?"
+            if link.credit is not None and not re.fullmatch(amount, link.credit):
+                raise ValueError(
+                    f"invalid credit of {link.id}: {link.credit!r}. Expected an amount above 0, "
+                    f'such as "20 {self.unit}"'
+                )
         priced = [name for name, _ in self._quoted]
         if priced and self.price_key is None:
             raise ValueError(
@@ -469,46 +486,37 @@ def require_stripe_secret(settings: Settings) -> None:
 
 
 def as_toml(settings: Settings) -> str:
-    """Serializes settings. JSON's strings, numbers and arrays are valid TOML."""
+    """Serializes settings without their defaults, so that a replica of an earlier release can read
+    them unless a newer setting is used.
+    """
     said = settings.model_dump(mode="json", exclude_defaults=True, exclude={"directory", "routes"})
     if settings.profile == settings.directory.resolve():
         said["profile"] = "."  # a container may mount the directory at another path
-    sections = {str(name): said.pop(name) for name in ("console", "top_up") if name in said}
-    lines = _toml_lines(said)
-    for name, values in sections.items():
-        lines += toml_section(name, values)
-    for name, route in settings.routes.items():
-        section = f"routes.{json.dumps(name, ensure_ascii=False)}"
-        own = route.model_dump(mode="json", exclude_defaults=True, exclude={"upstreams"})
-        if not (route.upstream or route.upstreams):
-            own["order"] = route.order
-        lines += ["", f"[{section}]", *_toml_lines(own)]
-        for upstream in route.upstreams:
-            given = upstream.model_dump(mode="json", exclude_defaults=True)
-            taken = inherited(own, given)
-            given = upstream.model_dump(mode="json", include={*given, *taken}, exclude_none=True)
-            changed = {key: value for key, value in given.items() if taken.get(key) != value}
-            lines += ["", f"[[{section}.upstreams]]", *_toml_lines(changed)]
-    return "\n".join(lines) + "\n"
+    if settings.routes:
+        said["routes"] = routes = tomlkit.table(is_super_table=True)
+        for name, route in settings.routes.items():
+            routes.append(name, _route_table(route))
+    # tomlkit writes ESC as in TOML 1.1, which tomllib cannot read.
+    return re.sub(r"\\.", lambda x: r"\u001b" if x[0] == r"\e" else x[0], tomlkit.dumps(said))
+
+
+def _route_table(route: Route) -> dict[str, object]:
+    own = route.model_dump(mode="json", exclude_defaults=True, exclude={"upstreams"})
+    if not (route.upstream or route.upstreams):
+        own["order"] = route.order
+    others = []
+    for upstream in route.upstreams:
+        given = upstream.model_dump(mode="json", exclude_defaults=True)
+        taken = inherited(own, given)
+        given = upstream.model_dump(mode="json", include={*given, *taken}, exclude_none=True)
+        others.append({key: value for key, value in given.items() if taken.get(key) != value})
+    for table in (own, *others):
+        if prices := table.get("prices"):  # inline, so that a line added below is the route's
+            table["prices"] = tomlkit.inline_table()
+            table["prices"].update(prices)
+    return own | ({"upstreams": others} if others else {})
 
 
 def toml_section(name: str, values: Mapping[str, object]) -> list[str]:
-    """Returns the lines of a TOML table, followed by those of its tables and arrays of tables."""
-    own = {key: value for key, value in values.items() if not isinstance(value, dict | list)}
-    lines = ["", f"[{name}]", *_toml_lines(own)]
-    for key, value in values.items():
-        if isinstance(value, dict):
-            lines += toml_section(f"{name}.{key}", value)
-        for each in value if isinstance(value, list) else ():
-            lines += ["", f"[[{name}.{key}]]", *_toml_lines(each)]
-    return lines
-
-
-def _toml_lines(values: Mapping[str, object]) -> list[str]:
-    return [
-        f"{key} = {{ {', '.join(_toml_lines(value))} }}"
-        if isinstance(value, dict)
-        # TOML has no surrogate pairs, and no unescaped DEL.
-        else f"{key} = {json.dumps(value, ensure_ascii=False)}".replace("\x7f", "\\u007f")
-        for key, value in values.items()
-    ]
+    """Returns the lines that add a table to a TOML file."""
+    return ["", *tomlkit.dumps({name: values}).splitlines()]

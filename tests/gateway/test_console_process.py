@@ -152,7 +152,7 @@ async def test_a_missing_package_or_secret_prevents_the_start(place, monkeypatch
     with pytest.raises(ConfigurationError, match="ABSENT_SECRET is empty"):
         await Gateway(settings).__aenter__()
     monkeypatch.setattr(console_process, "_PACKAGES", ("json", "absent_package"))
-    with pytest.raises(ConfigurationError, match=r"needs absent_package.*tallystick\[console\]"):
+    with pytest.raises(ConfigurationError, match=r"needs absent_package.*the console extra"):
         await Gateway(place.settings(console={})).__aenter__()
 
 
