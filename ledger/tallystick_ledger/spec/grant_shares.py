@@ -121,8 +121,9 @@ def _is_kept(state: State, grant: GrantRow) -> bool:
 def sources(state: State, hold: HoldRow) -> list[AccountRow]:
     """Returns the accounts behind a hold: the payer's, and those of its grants' sponsors."""
     row = state.shares.get(hold.hold) if hold.is_open else None
-    grants = [] if row is None else [state.grants[share.grant] for share in row.shares]
-    accounts = (hold.payer_account, *(grant.pool_account for grant in grants))
+    # A grant that has paid its whole share can be pruned while the hold is still open.
+    grants = [] if row is None else [state.grants.get(share.grant) for share in row.shares]
+    accounts = (hold.payer_account, *(grant.pool_account for grant in grants if grant))
     return [state.accounts[account] for account in accounts]
 
 

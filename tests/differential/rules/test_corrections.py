@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 import pytest
-from tallystick_core import KernelBroken, cited_sequences
+from tallystick_core import Kernel, KernelBroken, cited_sequences
 from tests.differential.book import SECOND_NS, Book, MakeEngine
 from tests.differential.builders import raw
 from tests.differential.engines import KernelEngine, SpecEngine
@@ -13,7 +13,7 @@ from tallystick_ledger.cited_payments import cited_sequences as cited_by_the_pag
 from tallystick_ledger.codes import Code
 from tallystick_ledger.encoding.block import Block
 from tallystick_ledger.ids import Amount, SequenceNumber
-from tallystick_ledger.limits import CORRECTION_WINDOW_NS, MAX_CITED_RECORDS
+from tallystick_ledger.limits import CORRECTION_WINDOW_NS, MAX_CITED_RECORDS, MAX_PRUNED_ROWS
 from tallystick_ledger.spec import apply_block
 from tallystick_ledger.state_rows import DisputeStatus
 
@@ -227,3 +227,21 @@ def test_postings_are_those_of_the_log() -> None:
     sequence = paid(Book(lambda _: engine), 7)
     moved = [(each.sequence_number, each.amount) for each in engine.postings]
     assert moved == [(sequence, 7)]
+
+
+@pytest.mark.thorough
+def test_snapshot_loads_while_a_dispute_outlives_its_pruned_correction() -> None:
+    book = Book(KernelEngine)
+    book.issue(book.alice.account, 2 * MAX_PRUNED_ROWS)
+    transfers = [raw.transfer(book.alice.account, book.bob.account, 1)] * MAX_CITED_RECORDS
+    for _ in range(MAX_PRUNED_ROWS // MAX_CITED_RECORDS + 1):
+        first = book.ok(book.alice.key, *transfers).first_sequence
+        payments, deadline_ns = range(first, first + len(transfers)), book.now_ns + 99 * SECOND_NS
+        book.ok(book.alice.key, *(raw.dispute(each, 1, deadline_ns) for each in payments))
+    book.ok(book.bob.key, raw.dispute_answer(payments[-1], 1))
+    book.send(book.alice.key, transfers[0], at_ns=book.now_ns + CORRECTION_WINDOW_NS)
+    assert book.engine.correction(payments[-1]) is None
+    assert book.engine.disputes(book.alice.principal)
+    kernel = book.engine.kernel
+    restored = Kernel.restore(book.genesis.encode(), kernel.checkpoint())
+    assert restored.state_digest() == kernel.state_digest()

@@ -1,7 +1,15 @@
 """Grants and their shares of holds on both engines, with one test per guarantee."""
 
 import pytest
-from tests.differential.book import MAX_U128, SECOND_NS, START_AMOUNT, Book, MakeEngine, Person
+from tests.differential.book import (
+    MAX_U128,
+    SECOND_NS,
+    START_AMOUNT,
+    Book,
+    MakeEngine,
+    Person,
+    genesis_for_tests,
+)
 from tests.differential.builders import raw, raw_grants
 from tests.differential.cases.prices import MINUTE_NS, Names, names_of, published_card
 from tests.differential.debts import Shop
@@ -568,3 +576,17 @@ def test_what_a_hold_charges_beyond_its_maximum_is_the_payers_alone(
     assert last.effects[0].beyond == 15
     book.ok(payer.key, raw.pay_claim(hold, 5, payer.account))
     assert (rest(book, grant), book.available(payer)) == ((270, 0), 0)
+
+
+def test_open_hold_can_be_captured_after_its_paid_grant_is_pruned(engine: MakeEngine) -> None:
+    book = Book(engine, genesis_for_tests(hold_max_lifetime_ns=3 * CORRECTION_WINDOW_NS))
+    sponsor = book.customer()
+    grant = book.grant(sponsor, book.alice, 300, ratio=400_000)
+    hold = book.reserve(book.alice, book.bob, 100, 2 * CORRECTION_WINDOW_NS)
+    book.ok(book.bob.key, raw.capture(hold, 100))
+    book.ok(sponsor.key, raw_grants.claw_back(grant))
+    late_ns = book.now_ns + CORRECTION_WINDOW_NS + SECOND_NS
+    final = raw.capture(hold, 100, flags=raw.FINAL)
+    assert book.codes(book.bob.key, final, at_ns=late_ns) == [Code.OK]
+    assert book.engine.grant(grant) is None
+    assert book.available(book.alice) == START_AMOUNT - 60

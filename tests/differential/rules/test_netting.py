@@ -361,3 +361,10 @@ def test_a_unit_has_a_bounded_number_of_members(ring: Ring) -> None:
     joins = [raw.join(*pair, 1) for pair in zip(ids[::2], ids[1::2], strict=True)]
     assert set(book.codes(person.key, *joins[:-1])) == {Code.OK}
     assert book.codes(person.key, joins[-1], joins[0]) == [Code.CAP_EXCEEDED, Code.OK]
+
+
+def test_settling_the_largest_window_number_is_rejected(ring: Ring) -> None:
+    ring.pay(ring.alice, ring.bob, 60)
+    ring.close()
+    record = raw.settle(ring.unit, 2**64 - 1, b"h" * 32)
+    assert ring.book.codes(ring.book.bank.key, record) == [Code.WINDOW_STATE]

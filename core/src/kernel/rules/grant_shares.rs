@@ -90,8 +90,11 @@ fn is_kept(state: &State, grant: &Grant) -> bool {
 pub fn check_not_suspended_self_payment(state: &State, hold: &Hold, payee: &Account) -> Outcome {
     let shares = state.shares.get(hold.shares).parts();
     shares.iter().try_for_each(|share| {
-        let grant = grant_of(state, state.accounts.get(share.account).id);
-        let pool = state.accounts.get(state.grants.get(grant).pool);
+        // A grant that has paid its whole share can be pruned while the hold is still open.
+        let Some(grant) = state.grants.find_row(state.accounts.get(share.account).id) else {
+            return Ok(());
+        };
+        let pool = state.accounts.get(grant.pool);
         input::check_not_suspended_self_payment(state, pool, payee)
     })
 }

@@ -226,7 +226,8 @@ fn use_up(state: &mut State, unit: Slot, dispute_count: usize) -> Outcome {
 
 fn closed_window(netting: &Netting, number: u64) -> Result<&ClosedWindow, Code> {
     let closed = netting.closed.as_ref().ok_or(Code::WindowState)?;
-    require(number + 1 == netting.open_window, Code::WindowState)?;
+    let is_closed = number.checked_add(1) == Some(netting.open_window);
+    require(is_closed, Code::WindowState)?;
     Ok(closed)
 }
 

@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 
 use super::tables::State;
+use crate::format::limits::CORRECTION_WINDOW_NS;
 use crate::format::{account_flag, ChannelStatus, DisputeStatus, HoldStatus};
 use crate::kernel::rows::{Account, Citation, Hold, Principal, Row, Slot, Table, NEVER};
 
@@ -183,8 +184,10 @@ impl State {
                 "dispute status is inconsistent with its amount or timestamps",
             );
             let corrected = self.corrections.get(&row.cited.sequence);
+            // Each table has its own pruning limit, so the correction may be pruned first.
+            let is_due = self.is_past(row.cited.timestamp_ns.saturating_add(CORRECTION_WINDOW_NS));
             problem(
-                !is_accepted || corrected.is_some_and(|total| total.corrected >= row.accepted),
+                !is_accepted || corrected.map_or(is_due, |total| total.corrected >= row.accepted),
                 "accepted dispute has no matching correction",
             );
         }
