@@ -230,7 +230,8 @@ class Pipeline:
 
     def _order_fast_path(self, submission: Submission) -> None:
         try:
-            admission = self.verifier.check([submission.message], self.clock_ns())
+            submission.admitted_ns = self.clock_ns()
+            admission = self.verifier.check([submission.message], submission.admitted_ns)
             took_s = self._loop.time() - submission.arrived_s
             if self._is_ready(submission, admission, 0):
                 self._propose([submission])
@@ -258,6 +259,8 @@ class Pipeline:
 
     async def _verify(self, standing: Standing, batch: list[Submission]) -> None:
         now_ns = self.clock_ns()
+        for submission in batch:
+            submission.admitted_ns = now_ns
         try:
             if standing is Standing.BARRED:
                 # It was queued before its connection was blocked.
@@ -417,11 +420,12 @@ class Pipeline:
         started_s = self._loop.time()
         tip = self.proposer.tip
         envelopes = records = 0
+        timestamp_ns = max(self.clock_ns(), tip.min_next_timestamp_ns)
         for submission in group:
             envelopes += submission.ordered_envelopes
             records += submission.ordered_records
-        # Never earlier than the time used for admission, or than log time.
-        timestamp_ns = max(self.clock_ns(), tip.min_next_timestamp_ns)
+            # If the clock has stepped back, followers would find an admitted id in the future.
+            timestamp_ns = max(timestamp_ns, submission.admitted_ns)
         version = tip.rules_version + self._is_next(group[0].upgrades_to)
         block = build_block(
             [submission.body for submission in group],

@@ -18,6 +18,7 @@ class Submission:
 
     Attributes:
         admission, position: The message's batch and its position in it, set after verification.
+        admitted_ns: The time that its ids and expiries were checked against.
         payer: The principal that is charged: the one that signed most of the ordered data.
         weight_bytes: How much of a block's capacity the message uses.
         retry_after_ms: When the client may resend the envelopes that were rejected.
@@ -35,6 +36,7 @@ class Submission:
     arrived_s: float
     admission: Admission | None = None
     position: int = 0
+    admitted_ns: int = 0
     body: bytes = b""
     payer: bytes = NOBODY
     weight_bytes: int = 0
