@@ -15,17 +15,16 @@ from functools import partial
 
 import structlog
 from grpc_health.v1 import health, health_pb2_grpc
-from tallystick_core import Applied, Kernel, KernelStatus
+from tallystick_core import Applied, Kernel
 
 from tallystick_ledger import rules
 from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.governance.restore import encode_all
-from tallystick_ledger.ids import LedgerId, PrincipalId, PublicKey, operator_principal
-from tallystick_ledger.limits import MAX_OPERATORS
+from tallystick_ledger.ids import LedgerId, PublicKey
 from tallystick_ledger.records.kinds import Scope
 from tallystick_ledger.state_rows import KeyRow, KeyStatus, Table
-from tallystick_node.applying.apply import Applier, apply_entry
-from tallystick_node.applying.history_index import History, covered_until
+from tallystick_node.applying.apply import Applier
+from tallystick_node.applying.replay import recover
 from tallystick_node.clients.audited_calls import AuditedCalls
 from tallystick_node.clients.authentication import Authenticator
 from tallystick_node.clients.certificates_service import CertificatesService
@@ -52,7 +51,6 @@ from tallystick_node.fair_queue import ConnectionTable
 from tallystick_node.fatal_errors import fatal
 from tallystick_node.limits import (
     ENVELOPE_READERS,
-    HISTORY_CHUNK_RECORDS,
     STOP_GRACE_S,
 )
 from tallystick_node.metrics import NodeMetrics, serve_metrics
@@ -92,46 +90,6 @@ log = structlog.get_logger(__name__)
 VERSION = importlib.metadata.version("tallystick")
 
 
-def recover(
-    genesis: bytes,
-    store: Store,
-    *,
-    chunk_records: int = HISTORY_CHUNK_RECORDS,
-    machine: Environment = THIS_MACHINE,
-) -> tuple[Kernel, int, History]:
-    """Rebuilds the state at startup from the latest snapshot and the committed log.
-
-    Replays the whole log if an on-disk index is behind the snapshot.
-
-    Returns:
-        The kernel, the last applied log index and the history index.
-    """
-    kernel, applied = Kernel(genesis), 0
-    store.index_operators(_operators(kernel))
-    checkpoint = store.load_checkpoint()
-    if checkpoint is None:
-        log.info("no snapshot", replays=store.commit_index)
-    else:
-        restored = Kernel.restore(genesis, checkpoint[1])
-        if _indexes_reach(store, restored.status(), chunk_records):
-            kernel, applied = restored, checkpoint[0]
-            log.info("snapshot loaded", index=applied, replays=store.commit_index - applied)
-    history = History(kernel, store, chunk_records=chunk_records, machine=machine)
-    for index, payload in store.payloads(applied + 1, store.commit_index + 1):
-        done = apply_entry(kernel, store, index, payload)
-        if done is not None:
-            history.applied(done.first_sequence + done.record_count)
-        applied = index
-    return kernel, applied, history
-
-
-def _operators(kernel: Kernel) -> list[PrincipalId]:
-    """Returns the ids of the operators' principals, in genesis order."""
-    ledger_id = LedgerId(kernel.ledger_id)
-    principals = [operator_principal(ledger_id, position) for position in range(MAX_OPERATORS)]
-    return [each for each in principals if kernel.row(Table.PRINCIPAL, each) is not None]
-
-
 def _operator_view(kernel: Kernel) -> Operators:
     """Returns a live view of the ledger's active operators and their quorum."""
     return Operators(partial(_active_operator_of, kernel), lambda: kernel.status().operator_quorum)
@@ -152,28 +110,6 @@ async def announce_stop(servicer: health.aio.HealthServicer) -> None:
     with suppress(TimeoutError):
         async with asyncio.timeout(STOP_GRACE_S):
             await servicer.enter_graceful_shutdown()
-
-
-def _indexes_reach(store: Store, checkpoint: KernelStatus, chunk_records: int) -> bool:
-    """Returns whether the on-disk indexes cover everything in the snapshot."""
-    indexed = covered_until(store, chunk_records)
-    if indexed < checkpoint.next_sequence:
-        store.reset_history()
-    for index, there, needed in (
-        ("history", indexed, checkpoint.next_sequence),
-        ("names", store.names_known(checkpoint.names), checkpoint.names),
-        ("log tree", store.tree_leaf_count(), checkpoint.tree_size),
-    ):
-        if there < needed:
-            log.warning(
-                "rebuilding an index from the whole log",
-                index=index,
-                there=there,
-                checkpoint=needed,
-                replays=store.commit_index,
-            )
-            return False
-    return True
 
 
 class Node:
