@@ -280,3 +280,12 @@ async def test_catalogues_are_read_as_written_or_not_at_all() -> None:
     assert (Catalogue(16).end(1), Catalogue(16).chunk_first(1)) == (1, 1)
     for bad in (b"", row[:-1], row + b"\0", b"\x02" + row[1:], Catalogue(16, runs[::2]).encode()):
         assert Catalogue.decode(bad) is None
+
+
+async def test_snapshot_that_the_kernel_rejects_is_replaced_by_a_replay(tmp_path, monkeypatch):
+    layout = create_cluster(tmp_path / "cluster", node_count=1, now_ns=time.time_ns())
+    async with node_at(layout.node_directory(1)) as node, client_of(layout) as client:
+        await new_market(client)
+    monkeypatch.setattr(Store, "load_checkpoint", lambda _: (3, b"invalid"))
+    async with node_at(layout.node_directory(1)) as restarted:
+        assert restarted.kernel.state_digest() == node.kernel.state_digest()

@@ -1,7 +1,7 @@
 """Replay at startup: rebuilds the state from the latest snapshot and the committed log."""
 
 import structlog
-from tallystick_core import Kernel, KernelStatus
+from tallystick_core import CheckpointError, Kernel, KernelStatus
 
 from tallystick_ledger.ids import LedgerId, PrincipalId, operator_principal
 from tallystick_ledger.limits import MAX_OPERATORS
@@ -37,10 +37,14 @@ def recover(
     if checkpoint is None:
         log.info("no snapshot", replays=store.commit_index)
     else:
-        restored = Kernel.restore(genesis, checkpoint[1])
-        if _indexes_reach(store, restored.status(), chunk_records):
-            kernel, applied = restored, checkpoint[0]
-            log.info("snapshot loaded", index=applied, replays=store.commit_index - applied)
+        try:
+            restored = Kernel.restore(genesis, checkpoint[1])
+        except CheckpointError as error:
+            log.warning("skipped a damaged snapshot", why=str(error), replays=store.commit_index)
+        else:
+            if _indexes_reach(store, restored.status(), chunk_records):
+                kernel, applied = restored, checkpoint[0]
+                log.info("snapshot loaded", index=applied, replays=store.commit_index - applied)
     history = History(kernel, store, chunk_records=chunk_records, machine=machine)
     for index, payload in store.payloads(applied + 1, store.commit_index + 1):
         done = apply_entry(kernel, store, index, payload)
