@@ -1,8 +1,8 @@
 """Builds the package, including the Rust core if a toolchain is available.
 
 All other settings are in pyproject.toml. The SDK works without the extension, so a machine without
-Cargo or a C linker installs a pure Python wheel. `TALLYSTICK_CORE` overrides this: `yes` fails the
-installation if the extension cannot be compiled, and `no` skips it.
+Linux, Cargo or a C linker installs a pure Python wheel. `TALLYSTICK_CORE` overrides this: `yes`
+fails the installation if the extension cannot be compiled, and `no` skips it.
 """
 
 import os
@@ -18,6 +18,7 @@ from setuptools import setup
 from setuptools.errors import CompileError
 from setuptools_rust import RustExtension, build_rust
 
+RUNS_NODES = sys.platform == "linux"
 QUICK_SIGNING_FROM = (1, 89)
 ADVICE = """\
 The Rust part of Tallystick could not be compiled; cargo gives the reason above.
@@ -66,7 +67,7 @@ def with_core() -> bool:
     wanted = os.environ.get("TALLYSTICK_CORE", "")
     if wanted not in {"", "yes", "no"}:
         raise SystemExit(f"Invalid TALLYSTICK_CORE: {wanted!r}. Expected yes or no.")
-    return wanted == "yes" or (not wanted and can_compile())
+    return wanted == "yes" or (not wanted and RUNS_NODES and can_compile())
 
 
 def warn_of_missing_node() -> None:
@@ -96,6 +97,7 @@ if with_core():
         options={"bdist_wheel": {"py_limited_api": "cp311"}} if has_limited_api else {},
     )
 else:
-    if not os.environ.get("TALLYSTICK_CORE") and {"bdist_wheel", "editable_wheel"} & {*sys.argv}:
+    is_unexpected = RUNS_NODES and not os.environ.get("TALLYSTICK_CORE")
+    if is_unexpected and {"bdist_wheel", "editable_wheel"} & {*sys.argv}:
         warn_of_missing_node()
     setup()

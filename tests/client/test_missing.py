@@ -19,7 +19,7 @@ Requires-Dist: rich>=13
 Requires-Dist: absent-one<0.4,>=0.3.29; extra == "node"
 Requires-Dist: pytest>=1; extra == "node"
 Provides-Extra: cluster
-Requires-Dist: tallystick[node]; extra == "cluster"
+Requires-Dist: tallystick[bridge,node]; extra == "cluster"
 Requires-Dist: absent_two; extra == "cluster"
 """
 COMMIT = "958846b" + 33 * "0"

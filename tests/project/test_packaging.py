@@ -152,6 +152,13 @@ def test_quick_signing_is_built_only_by_compilers_that_can(
     assert ("quick-signing" in (programs / "arguments").read_text()) is is_quick
 
 
+def test_another_system_gets_the_sdk_without_compiling(build: Build, tmp_path: Path) -> None:
+    pretend = "import setuptools_rust, sys, sysconfig; sysconfig.get_config_vars(); "
+    pretend += "sys.platform = 'freebsd14'; "
+    built = build("build_wheel", fake_cargo.install(tmp_path / "bin"), before=pretend)
+    assert built.stdout.endswith("-py3-none-any.whl\n"), built.stderr
+
+
 def test_the_core_can_be_demanded(build: Build, tmp_path: Path) -> None:
     built = build("build_wheel", tmp_path, core="yes")
     assert built.returncode != 0

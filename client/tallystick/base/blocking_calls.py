@@ -40,7 +40,8 @@ def _renew_lock() -> None:
     _LOCKS[0] = threading.Lock()
 
 
-os.register_at_fork(after_in_child=_renew_lock)
+if hasattr(os, "register_at_fork"):  # Windows cannot fork
+    os.register_at_fork(after_in_child=_renew_lock)
 
 
 def background_loop() -> asyncio.AbstractEventLoop:

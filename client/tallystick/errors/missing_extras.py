@@ -1,6 +1,6 @@
 """Explains how to install a missing optional dependency.
 
-Tallystick is not on a package index, so `pip install 'tallystick[node]'` does not work. The advice
+Tallystick is not on a package index, so its name there may be somebody else's package. The advice
 lists the extra's packages instead. The Rust extension is part of Tallystick itself, so it is
 reinstalled from the source that pip recorded (PEP 610).
 """
@@ -18,7 +18,7 @@ from tallystick.errors import ConfigurationError
 _NAME: Final = "tallystick"
 _WITH_CORE: Final = frozenset({"node", "cluster", "loadtests"})
 _REQUIREMENT: Final = re.compile(
-    r"""(?P<package>[\w.-]+)(\[(?P<extra>[\w-]+)\])?(?P<version>[^;]*?)\s*
+    r"""(?P<package>[\w.-]+)(\[(?P<extra>[\w,-]+)\])?[^;]*
     ;\s*extra\s*==\s*["'](?P<wanted_by>[\w-]+)["']\s*""",
     re.VERBOSE,
 )
@@ -72,10 +72,11 @@ def _absent_packages(extra: str) -> list[str]:
         if found is None or found["wanted_by"] != extra:
             continue
         if found["package"] == _NAME:
-            absent += _absent_packages(found["extra"])
+            for each in found["extra"].split(","):
+                absent += _absent_packages(each)
         elif not _is_installed(found["package"]):
-            absent.append(found["package"] + found["version"])
-    return absent
+            absent.append(requirement.partition(";")[0].strip())
+    return list(dict.fromkeys(absent))
 
 
 def _requirements() -> list[str]:

@@ -220,6 +220,8 @@ def is_key_file(path: Path) -> bool:
 
 
 def _check_permissions(path: Path, status: os.stat_result) -> None:
+    if not hasattr(os, "getegid"):  # Windows has access control lists, and reports mode 0666
+        return
     mode = stat.S_IMODE(status.st_mode)
     if mode & stat.S_IRWXO:
         who = "other users"

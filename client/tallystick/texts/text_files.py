@@ -6,6 +6,7 @@ Commands hold a file's lock while they modify it.
 """
 
 import errno
+import importlib
 import os
 import secrets
 import shutil
@@ -141,15 +142,36 @@ def locked(path: Path, *, is_shared: bool = False) -> Iterator[None]:
     The lock file is separate because `path` itself gets replaced. The OS releases the lock when the
     process exits.
     """
-    import fcntl  # noqa: PLC0415 - Windows has none, and the SDK is imported there, too
-
     path = path.resolve()
     descriptor = os.open(path.with_name(f".{path.name}.lock"), os.O_RDWR | os.O_CREAT, 0o600)
     try:
-        fcntl.flock(descriptor, fcntl.LOCK_SH if is_shared else fcntl.LOCK_EX)
+        _lock(descriptor, is_shared=is_shared)
         yield
     finally:
         os.close(descriptor)
+
+
+def _lock(descriptor: int, *, is_shared: bool) -> None:
+    try:
+        import fcntl  # noqa: PLC0415 - Windows has none
+    except ImportError:
+        # A shared lock only keeps an open database from being deleted, which Windows does itself.
+        if not is_shared:
+            _lock_on_windows(descriptor)
+    else:
+        fcntl.flock(descriptor, fcntl.LOCK_SH if is_shared else fcntl.LOCK_EX)
+
+
+def _lock_on_windows(descriptor: int) -> None:
+    msvcrt = importlib.import_module("msvcrt")
+    while True:
+        try:
+            msvcrt.locking(descriptor, msvcrt.LK_LOCK, 1)
+        except OSError as error:
+            if error.errno != errno.EDEADLK:  # it stops waiting after ten seconds
+                raise
+        else:
+            return
 
 
 def _link(temporary: Path, path: Path) -> None:

@@ -91,11 +91,12 @@ class _Process:
 
 
 _PROCESS: Final = _Process()
-os.register_at_fork(
-    before=_PROCESS.before,
-    after_in_parent=_PROCESS.after_in_parent,
-    after_in_child=_PROCESS.after_in_child,
-)
+if hasattr(os, "register_at_fork"):  # Windows cannot fork
+    os.register_at_fork(
+        before=_PROCESS.before,
+        after_in_parent=_PROCESS.after_in_parent,
+        after_in_child=_PROCESS.after_in_child,
+    )
 
 
 def watch(connections: Connections) -> None:

@@ -15,10 +15,11 @@ import asyncio
 import os
 import ssl
 import time
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from functools import lru_cache
 from itertools import pairwise
-from typing import TYPE_CHECKING, Final, cast
+from typing import Final, cast
 
 import grpc
 import structlog
@@ -32,9 +33,6 @@ from tallystick_node.peers.identity import (
     NodeIdentity,
     transport_identity,
 )
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
 
 _DAY_S: Final = 86_400
 _RENEW: Final = "renew it with `tallystick node renew`"
@@ -158,15 +156,29 @@ def _link_contexts(
     listening.verify_mode = ssl.CERT_REQUIRED
     listening.num_tickets = serving.num_tickets = 0  # no resumption: always present the certificate
     dialling = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    # `ssl` loads only from files, and the file on disk may have changed since it was validated.
-    with os.fdopen(os.memfd_create("certificate"), "wb", buffering=0) as file:
-        file.write(certificate_pem)
-        for context in (listening, dialling, serving):
-            context.minimum_version = ssl.TLSVersion.TLSv1_3
-            key_path = identity.certificate_path.with_name(KEY_FILE)
-            context.load_cert_chain(f"/proc/self/fd/{file.fileno()}", key_path)
-            context.load_verify_locations(cadata=authorities.decode("ascii"))
+    for context in (listening, dialling, serving):
+        context.minimum_version = ssl.TLSVersion.TLSv1_3
+        with _as_file(certificate_pem) as path:
+            context.load_cert_chain(path, identity.certificate_path.with_name(KEY_FILE))
+        context.load_verify_locations(cadata=authorities.decode("ascii"))
     return listening, dialling, serving
+
+
+@contextmanager
+def _as_file(content: bytes) -> Iterator[str]:
+    """Yields a path from which `content` can be read once.
+
+    `ssl` loads only from files, and the file on disk may have changed since it was validated. A
+    pipe works on a full or read-only disk, and on Pythons built without `os.memfd_create`.
+    """
+    reading, writing = os.pipe()
+    try:
+        with os.fdopen(writing, "wb") as pipe:
+            os.set_blocking(writing, False)  # more than the pipe's 64 KiB raises OSError
+            pipe.write(content)
+        yield f"/proc/self/fd/{reading}"
+    finally:
+        os.close(reading)
 
 
 async def watch_certificate(identity: NodeIdentity) -> None:
