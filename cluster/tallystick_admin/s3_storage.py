@@ -16,8 +16,10 @@ leaves nothing to clean up. Nothing is ever deleted.
 Messages never quote the library or the server, whose texts may contain credentials.
 """
 
+import base64
 import errno
 import gzip
+import hashlib
 import io
 import json
 import os
@@ -25,8 +27,10 @@ import re
 import secrets
 import shutil
 import tempfile
+import time
 from collections.abc import Iterator
-from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
+from contextlib import AbstractContextManager, closing, contextmanager, nullcontext, suppress
+from http import HTTPStatus
 from typing import IO, Any, Final
 
 import boto3
@@ -47,14 +51,24 @@ _CONFIG: Final = Config(
     connect_timeout=10,
     read_timeout=60,
     retries={"mode": "standard"},
-    # Not all servers support the library's checksums, and every upload is read back anyway.
+    # Not all servers support the library's checksums. Uploads carry Content-MD5 instead.
     request_checksum_calculation="when_required",
     response_checksum_validation="when_required",
+)
+# Cloudflare R2 allows one write to a key per second, and the library retries sooner than that.
+_THROTTLED_PAUSE_S: Final = 1.0
+_MAX_THROTTLED_ATTEMPTS: Final = 5
+_THROTTLED: Final = (HTTPStatus.TOO_MANY_REQUESTS, HTTPStatus.SERVICE_UNAVAILABLE)
+_WRONG_ETAG: Final = f'"{"0" * 32}"'
+_NO_CONDITIONS: Final = (
+    "the S3 server {} conditional writes, so overlapping runs could damage the backup: back up to "
+    "a directory, and copy that to the bucket"
 )
 _CREDENTIALS: Final = "check AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
 _ADVICE: Final = {
     "NoSuchBucket": "create the bucket first",
     "AccessDenied": f"{_CREDENTIALS}, and that they may list, read and write the bucket",
+    "TooManyRequests": "try again later",
     "InvalidAccessKeyId": _CREDENTIALS,
     "SignatureDoesNotMatch": _CREDENTIALS,
 }
@@ -85,8 +99,10 @@ def _errors() -> Iterator[None]:
         code = str(error.response.get("Error", {}).get("Code"))
         if code in {"NoSuchKey", "404"}:
             raise FileNotFoundError(errno.ENOENT, "No such object") from None
-        if code in {"PreconditionFailed", "ConditionalRequestConflict"}:
+        if code == "PreconditionFailed":
             raise _ConflictError(IN_USE) from None
+        if code == "ConditionalRequestConflict":
+            raise StorageError(IN_USE) from None
         code = code if re.fullmatch(r"(?:[A-Z][a-z]+){1,6}|\d{3}", code) else "an error"
         advice = _ADVICE.get(code, "check the server and the AWS_* environment variables")
         raise StorageError(f"the S3 server returned {code}: {advice}") from None
@@ -107,6 +123,7 @@ class Bucket:
         self._etags: dict[str, str | None] = {}
         self._manifest = b""
         self._has_conditions = False
+        self._quotes_etags = True
         with _errors():
             self._client = boto3.Session().client("s3", config=_CONFIG)
 
@@ -168,7 +185,7 @@ class Bucket:
         if name.endswith(".gz"):
             gzip.GzipFile(token, "wb", fileobj=file).close()
         file.seek(0)
-        self._put(name, file, etag)
+        self._put(name, file.read(), etag)
         file.truncate(end)
         file.seek(end)
 
@@ -182,11 +199,46 @@ class Bucket:
         if name == CONTENTS_FILE:
             self._manifest = content
 
-    def _put(self, name: str, body: bytes | IO[bytes], etag: str | None) -> str:
+    def _put(self, name: str, body: bytes, etag: str | None) -> str:
         """Writes an object if it has this ETag, or for None if it is missing. Returns its ETag."""
-        condition = {"IfNoneMatch": "*"} if etag is None else {"IfMatch": etag}
+        with suppress(_ConflictError):
+            return self._upload(name, body, etag)
         with _errors():
-            return str(self._client.put_object(**self._key(name), Body=body, **condition)["ETag"])
+            found = self._client.get_object(**self._key(name))
+            with closing(found["Body"]) as stored:
+                # The library repeats a write whose response was lost, and that conflicts with it.
+                if stored.read(len(body) + 1) == body:
+                    return str(found["ETag"])
+        if found["ETag"] != etag:
+            raise StorageError(IN_USE)
+        if not self._quotes_etags:
+            raise StorageError(_NO_CONDITIONS.format("rejects valid"))
+        # The condition was true. Some Ceph servers match only ETags without quotes.
+        self._quotes_etags = self._has_conditions = False
+        self._require_conditions()
+        return self._put(name, body, etag)
+
+    def _upload(self, name: str, body: bytes, etag: str | None) -> str:
+        """Sends a conditional write, and repeats it while the server throttles."""
+        digest = hashlib.md5(body, usedforsecurity=False).digest()
+        request = self._key(name) | {"ContentMD5": base64.b64encode(digest).decode()}
+        if etag is None:
+            request["IfNoneMatch"] = "*"
+        else:
+            request["IfMatch"] = etag if self._quotes_etags else etag.strip('"')
+        attempts = 0
+        with _errors():
+            while True:
+                try:
+                    return str(self._client.put_object(**request, Body=body)["ETag"])
+                except exceptions.ClientError as error:
+                    status = error.response["ResponseMetadata"]["HTTPStatusCode"]
+                    if status == HTTPStatus.NOT_IMPLEMENTED:
+                        raise StorageError(_NO_CONDITIONS.format("does not support")) from None
+                    attempts += 1
+                    if status not in _THROTTLED or attempts == _MAX_THROTTLED_ATTEMPTS:
+                        raise
+                time.sleep(_THROTTLED_PAUSE_S)
 
     def _require_conditions(self) -> None:
         """Raises `StorageError` if the server ignores conditions, as some do without an error."""
@@ -195,13 +247,10 @@ class Bucket:
         genesis = self.read(GENESIS_FILE)  # it never changes, so rewriting it is harmless
         if genesis is None:
             raise StorageError(f"{GENESIS_FILE} is missing from {self}")
-        for etag in (None, f'"{"0" * 32}"'):
+        for etag in (None, _WRONG_ETAG):
             with suppress(_ConflictError):
-                self._put(GENESIS_FILE, genesis, etag)
-                raise StorageError(
-                    "the S3 server ignores conditional writes, so overlapping runs could damage "
-                    "the backup: back up to a directory, and copy that to the bucket"
-                )
+                self._upload(GENESIS_FILE, genesis, etag)
+                raise StorageError(_NO_CONDITIONS.format("ignores"))
         self._has_conditions = True
 
 
