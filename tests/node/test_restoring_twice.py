@@ -124,9 +124,17 @@ async def test_a_decision_is_for_one_time(
         with pytest.raises(InvalidArgument, match="needs 1 more operator"):
             restore(Options(), directory, [new])
     later_ns = time.time_ns() + VALID_NS
-    monkeypatch.setattr(time, "time_ns", lambda: later_ns)
+
+    def audit_for_three_days(*arguments: Any, **options: Any) -> Audited:
+        monkeypatch.setattr(time, "time_ns", lambda: later_ns)
+        return audit(*arguments, **options)
+
+    monkeypatch.setattr(module, "audit", slow := Mock(side_effect=audit_for_three_days))
+    restore(Options(), directory, [shutil.copytree(new, tmp_path / "in-time")])
+    assert (tmp_path / "in-time" / INCARNATION_FILE).exists()
     with pytest.raises(InvalidArgument, match="three days old"):
         restore(Options(), directory, [new])
+    assert slow.call_count == 1, "an expired decision is rejected before the audit"
     assert not (new / INCARNATION_FILE).exists()
     decide([new])
     assert NodeIdentity.load(new, 1).restorations[0] == first

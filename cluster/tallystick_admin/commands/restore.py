@@ -2,7 +2,8 @@
 
 A restore has three steps, and each one verifies the whole backup first: inspect it, have the
 operators sign a restore decision, and rebuild the nodes. The decision is stored in the backup
-(`RESTORED`), so that every machine starts from the same one.
+(`RESTORED`), so that every machine starts from the same one. Its age is measured when the command
+starts, because verifying a large backup can take longer than a decision is valid.
 """
 
 import sys
@@ -65,6 +66,9 @@ _Members = Annotated[
         "Default: the one in the backup."
     ),
 ]
+_Genesis = Annotated[
+    Path | None, typer.Option(help="Trusted genesis file. Default: the one in the backup.")
+]
 _Kept = Annotated[
     list[Path] | None,
     typer.Option(
@@ -111,10 +115,7 @@ def restore(
             "records can be lost and --decide is not needed."
         ),
     ] = None,
-    genesis: Annotated[
-        Path | None,
-        typer.Option(help="Trusted genesis file. Default: the one in the backup."),
-    ] = None,
+    genesis: _Genesis = None,
     yes: Annotated[
         bool,
         typer.Option(
@@ -129,11 +130,13 @@ def restore(
     invalid, or if a key backup given with --keep would not restore its node.
     """
     try:
-        found = Backup(storage_at(directory))
+        found, now_ns = Backup(storage_at(directory)), time.time_ns()
         by_id = {NodeConfig.load(each).raft_id: each for each in ended or ()}
         ends = add_all(found, by_id, threads=processor_count()) if by_id else {}
         trusted = found.genesis if genesis is None else read_genesis(genesis)
-        notes = _standing(found)
+        notes = _standing(found, now_ns)
+        if nodes and not (by_id or decide):
+            _require_current(found, notes, now_ns)
         before = [each for each in _texts(notes) if each.size < found.contents.tree.size]
         _, history = read_given(members, trusted) if members else members_in(found, trusted)
         shown, _ = split_discarded(read_signed(signed or (), history), before)
@@ -141,16 +144,17 @@ def restore(
         lost = missing(found.contents.tree.size, shown)
         data, facts = _survey(found, lost)
         facts.append(("saved keys", _check_keys(found, kept or ())))
-        at_ns = max([time.time_ns(), *((each.at_s + 1) * _SECOND_NS for each in lost)])
         if by_id:
-            notes = _decide(found, lambda text: sign_for_all(text, found, by_id, ends), at_ns)
+            notes = _decide(
+                found, lambda text: sign_for_all(text, found, by_id, ends), lost, now_ns
+            )
         elif decide:
             sign = _operator(found, audited.operators, options)
             _confirm(found, lost, facts, is_sure=yes, as_json=options.as_json)
-            notes = _decide(found, sign, at_ns)
+            notes = _decide(found, sign, lost, now_ns)
         summary = _state(found, notes, audited)
         if nodes:
-            _require_decided(found, notes, audited)
+            _require_signed(found, notes[-1], audited)
             _make(found, notes, nodes)
             summary = (
                 f"Restored {counted(len(nodes), 'node')}. Start them once all nodes are restored."
@@ -268,20 +272,20 @@ def _is_here(found: Backup, note: Note) -> bool:
     return (decided.size, decided.root) == (tree.size, tree.root())
 
 
-def _is_open(found: Backup, note: Note) -> bool:
+def _is_open(found: Backup, note: Note, now_ns: int) -> bool:
     """Returns whether a restore decision matches the backup and has not expired."""
     decided_ns = Restoration.parse(note.text).time_ns
-    return _is_here(found, note) and time.time_ns() - decided_ns <= VALID_NS
+    return _is_here(found, note) and now_ns - decided_ns <= VALID_NS
 
 
-def _standing(found: Backup) -> tuple[Note, ...]:
+def _standing(found: Backup, now_ns: int) -> tuple[Note, ...]:
     """Returns the backup's restore decisions, omitting the last one if it is both outdated and not
     fully signed.
     """
     notes = found.restorations
     is_dead = (
         notes
-        and not _is_open(found, notes[-1])
+        and not _is_open(found, notes[-1], now_ns)
         and restoration.check(notes[-1], found.genesis).missing
     )
     return notes[:-1] if is_dead else notes
@@ -317,10 +321,12 @@ def _confirm(
     typer.confirm(f"Discard everything after record {last:,}{known}?", abort=True, err=True)
 
 
-def _decide(found: Backup, sign: Callable[[str], Note], at_ns: int) -> tuple[Note, ...]:
+def _decide(
+    found: Backup, sign: Callable[[str], Note], lost: Sequence[Signed], now_ns: int
+) -> tuple[Note, ...]:
     """Signs the pending restore decision, or a new one, and saves it in the backup."""
-    notes = _standing(found)
-    if notes and _is_open(found, notes[-1]):
+    notes = _standing(found, now_ns)
+    if notes and _is_open(found, notes[-1], now_ns):
         *before, pending = notes
     else:
         genesis, contents, before = found.genesis, found.contents, [*notes]
@@ -329,7 +335,7 @@ def _decide(found: Backup, sign: Callable[[str], Note], at_ns: int) -> tuple[Not
             contents.tree.size,
             contents.tree.root(),
             contents.next_sequence - 1,
-            at_ns,
+            max([time.time_ns(), *((each.at_s + 1) * _SECOND_NS for each in lost)]),
             restoration.hash_of(notes[-1]) if notes else b"",
         ).encode()
         pending = Note(text, ())
@@ -406,24 +412,25 @@ def _running_nodes(client: Client, addresses: Collection[str], genesis: Genesis)
         return set().union(*threads.map(seen_from, addresses))
 
 
-def _require_decided(found: Backup, notes: Sequence[Note], audited: Audited) -> None:
-    """Raises `InvalidArgument` unless a current, fully signed restore decision exists.
-
-    Only the signatures of current operators count.
-    """
+def _require_current(found: Backup, notes: Sequence[Note], now_ns: int) -> None:
+    """Raises `InvalidArgument` unless the backup's end has an unexpired restore decision."""
     if not notes or not _is_here(found, notes[-1]):
         raise InvalidArgument(
             "The operators have not signed a decision to restore the ledger from this backup.",
             advice="An operator must run the command with --decide.",
         )
-    if not _is_open(found, notes[-1]):
+    if not _is_open(found, notes[-1], now_ns):
         raise InvalidArgument(
             "The restore decision is more than three days old. If the ledger has advanced since, "
             "these nodes would lose the newer records.",
             advice="To recover individual nodes, use `tallystick node recover`. If a majority "
             "was lost again, sign a new decision with --decide.",
         )
-    if awaited := _awaited(found, notes[-1], audited):
+
+
+def _require_signed(found: Backup, note: Note, audited: Audited) -> None:
+    """Raises `InvalidArgument` unless enough current operators have signed a restore decision."""
+    if awaited := _awaited(found, note, audited):
         raise InvalidArgument(
             f"{awaited}. Signatures by revoked keys do not count.",
             advice="Send the backup's RESTORED file to the next operator.",
