@@ -1,13 +1,15 @@
 """`tallystick node move` changes a node's address in one place, and everybody else follows."""
 
+import re
 import shutil
+from itertools import permutations
 from pathlib import Path
 
 import pytest
 from tests.campaign.operator_actions import CommandError, run
 from tests.cluster.nodes import Nodes, until
 from tests.cluster.test_joining import pay
-from tests.cluster.test_moved_nodes import is_connected
+from tests.cluster.test_moved_nodes import is_connected, without_entry
 
 from tallystick import SigningKey
 from tallystick.profile import FILE_NAME, write_profile
@@ -20,6 +22,7 @@ from tallystick_cluster.layout import CLUSTER_FILE, ClusterLayout, free_addresse
 from tallystick_cluster.manage import kill_node, start_all, stop_nodes
 from tallystick_node.admin.key_backup import keep
 from tallystick_node.config import NodeConfig
+from tallystick_node.peers.announced_addresses import AnnouncedAddresses
 from tallystick_node.peers.identity import NodeIdentity
 
 
@@ -121,3 +124,48 @@ def test_a_move_waits_for_all_operators(tmp_path: Path, monkeypatch: pytest.Monk
         assert run(*move)["client"] == node.client
     finally:
         stop_nodes(layout)
+
+
+@pytest.mark.cluster
+@pytest.mark.thorough
+def test_all_addresses_change_after_a_node_was_replaced(changeable: Nodes) -> None:
+    home = changeable.layout.directory
+    run("cluster", "add", "--dir", home)
+    run("cluster", "remove", "--node", 1, "--dir", home)
+    layout = ClusterLayout.open(home)
+    write_profile(home / FILE_NAME, endpoints=tuple(layout.endpoints), key="keys/operator.key")
+    old = [address for node in layout.nodes for address in (node.client, node.peer)]
+    new = dict(zip(old, free_addresses(len(old)), strict=True))
+    stop_nodes(layout)
+    for raft_id in (2, 3):
+        without_entry(changeable, raft_id, 4)  # as on separate machines
+    for path in (home / CLUSTER_FILE, home / FILE_NAME, *home.glob("node-*/node.toml")):
+        path.write_text(re.sub(r"[\d.]+:\d+", lambda x: new.get(x[0], x[0]), path.read_text()))
+    nodes = Nodes(ClusterLayout.open(home))
+    newest = nodes.layout.nodes[-1]
+    try:
+        nodes.start(2, 3, env={"TALLYSTICK_RAFT__ELECTION_TICKS": "200"})
+        nodes.start(4)
+        pairs = [*permutations((2, 3, 4), 2)]
+        until(lambda: all(is_connected(nodes, *pair) for pair in pairs), "all connections")
+        while (leader := nodes.ready()) != 4:
+            nodes.stop(leader)
+            nodes.start(leader)
+        assert nodes.must_say(2).leader.address == newest.client
+        assert pay(nodes) == 2
+        host = f"{newest.client}:{newest.peer.rpartition(':')[2]}"
+        assert run("node", "move", nodes.directory(4), "--host", host)["peer"] == newest.peer
+    finally:
+        nodes.put_away()
+
+
+def test_only_a_valid_announcement_of_an_unlisted_peer_is_used(tmp_path: Path) -> None:
+    config = NodeConfig.load(make_cluster(tmp_path / "c", 3, Terms()).node_directory(1))
+    announced = AnnouncedAddresses(config)
+    for invalid in (b"", b"a:1", b"a b", b"a:99999 a:1", b"\xff:1 a:1", b"a" * 300 + b":1 a:1"):
+        assert not announced.add(4, invalid)
+    assert not announced.add(2, b"a:1 a:2")
+    assert announced.add(4, announced.own)
+    assert announced.config.nodes == config.nodes | {4: config.nodes[1]}
+    announced.forget([2, 4])
+    assert announced.config.nodes == config.nodes

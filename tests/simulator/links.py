@@ -8,7 +8,7 @@ from tests.simulator.network import Network
 from tests.simulator.trace import Trace
 from tests.simulator.virtual_loop import Process
 
-from tallystick_ledger.governance.membership import Membership
+from tallystick_ledger.governance.membership import Member, Membership
 from tallystick_node.peers.health_probes import HealthProbe
 from tallystick_node.peers.identity import NodeIdentity
 from tallystick_node.peers.inbound_streams import Inlet
@@ -136,6 +136,9 @@ class SimLinks:
         """Returns "", because simulated peers are addressed by Raft id."""
         del peer
         return ""
+
+    def client_address(self, member: Member) -> str:
+        return member.client_address
 
     def _carry(self, to: "SimLinks", frame: bytes, arrive: Callable[[], None]) -> None:
         self._switch.network.carry(self._raft_id, to._raft_id, frame, arrive, to.context)

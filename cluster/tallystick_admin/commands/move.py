@@ -127,10 +127,13 @@ def _request(identity: NodeIdentity, directory: Path, place: NodeAddresses) -> J
 def _await_record(file: JoinFile, identity: NodeIdentity, config: NodeConfig) -> None:
     """Waits briefly until the ledger has the new address, or raises `JoiningError`."""
     members = config.membership(identity.genesis, file.nodes).members.values()
-    endpoints, addresses = [each.client_address for each in members], file.details.addresses
-    deadline_s = time.monotonic() + _RECORDED_WITHIN_S
-    while not has_recorded_address(
-        file.genesis, identity.ca_pem, endpoints, file.raft_id, addresses
+    recorded = {each.raft_id: each.client_address for each in members}
+    # The ledger's addresses are all outdated if the whole cluster has moved.
+    listed = recorded | {x: place.client for x, place in config.nodes.items() if x in recorded}
+    addresses, deadline_s = file.details.addresses, time.monotonic() + _RECORDED_WITHIN_S
+    while not any(
+        has_recorded_address(file.genesis, identity.ca_pem, endpoints, file.raft_id, addresses)
+        for endpoints in ([*listed.values()], [*recorded.values()])
     ):
         if time.monotonic() > deadline_s:
             raise JoiningError(

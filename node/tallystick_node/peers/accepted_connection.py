@@ -9,6 +9,9 @@ from collections.abc import Awaitable, Callable, Coroutine
 from tallystick_node.peers.direct_connections import DirectConnection
 from tallystick_node.peers.inbound_streams import InboundStreams, Inlet, Taken
 from tallystick_node.peers.wire import (
+    ADDRESS_REQUEST,
+    ADDRESSES,
+    CONTROL,
     HELLO,
     LANES,
     NOTE_ANSWER,
@@ -50,6 +53,7 @@ class AcceptedConnection:
         self._signed = signed
         self._signing: asyncio.Task[None] | None = None
         self._peer = 0
+        self._awaits_addresses = False
         self._task: asyncio.Task[None] | None = None
 
     def _take(self, message: bytes) -> None:
@@ -66,6 +70,9 @@ class AcceptedConnection:
             # a correct peer sends one request at a time
             if self._signing is None or self._signing.done():
                 self._signing = asyncio.get_running_loop().create_task(self._sign(message))
+        elif self._awaits_addresses and message.startswith(ADDRESSES):
+            self._awaits_addresses = False
+            self._open_lanes.announced(self._peer, message.removeprefix(ADDRESSES))
         else:
             taken = self._inlet.take(self._peer, message)
             if taken is Taken.REFUSED:
@@ -90,6 +97,9 @@ class AcceptedConnection:
         self._open_lanes.open(peer, lane, certificate, self.link.close)
         self.link.send(HELLO + self._open_lanes.hello.encode())
         self._peer = peer
+        if lane == CONTROL:
+            self._awaits_addresses = True
+            self.link.send(ADDRESS_REQUEST)
 
     async def _sign(self, size: bytes) -> None:
         note = await self._signed(int.from_bytes(size, "little"))

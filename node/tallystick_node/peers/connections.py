@@ -12,6 +12,7 @@ from tallystick_ledger.governance.membership import Member, Membership
 from tallystick_node.config import NodeConfig
 from tallystick_node.errors import ConfigError
 from tallystick_node.limits import DEPARTURE_S, OLD_KEYS_S
+from tallystick_node.peers.announced_addresses import AnnouncedAddresses
 from tallystick_node.peers.certificates import LinkCertificates
 from tallystick_node.peers.handshake import Handshakes
 from tallystick_node.peers.health_probes import HealthProbe
@@ -63,10 +64,18 @@ class Connections(Transport):
         self._lineage = lineage = RestoreEpoch(identity, vitals(), membership, operators)
         pins, certificates = Incarnations(store), LinkCertificates(identity)
         self._proofs = Handshakes(identity, membership)
+        self._announced = announced = AnnouncedAddresses(config)
         super().__init__(
-            identity, certificates, self._proofs, lineage, self._addresses, pins, events
+            identity,
+            certificates,
+            self._proofs,
+            lineage,
+            self._addresses,
+            pins,
+            events,
+            announced.own,
         )
-        self._open_lanes = InboundStreams((), lineage, pins, self.call_back)
+        self._open_lanes = InboundStreams((), lineage, pins, self.call_back, self._add_announced)
         self._recoveries = Recoveries(
             identity, membership, pins, witness, operators, self._open_lanes.end
         )
@@ -142,6 +151,16 @@ class Connections(Transport):
                     self.start()
         return answer
 
+    def client_address(self, member: Member) -> str:
+        """Returns the address to which clients are redirected for a member."""
+        return self._announced.config.client_address(member, self.connected_to(member.raft_id))
+
+    def _add_announced(self, peer: int, announcement: bytes) -> None:
+        if not self._is_closed and self._announced.add(peer, announcement):
+            self._connect()
+            self.start()
+            self.call_back(peer)
+
     def _tell_vitals(self) -> HealthProbe:
         membership = self._membership
         return replace(self._vitals(), nodes=membership.rows if any(membership.revision) else b"")
@@ -154,7 +173,8 @@ class Connections(Transport):
             for table in (self._given, *self._reported.values())
             if member.raft_id in table.known and table.revision > revision
         ]
-        return tuple(dict.fromkeys(filter(None, (*self._config.peer_addresses(member), *newer))))
+        known = self._announced.config.peer_addresses(member)
+        return tuple(dict.fromkeys(filter(None, (*known, *newer))))
 
     def _connect(self) -> None:
         membership, own = self._membership, self._identity.raft_id
@@ -189,6 +209,7 @@ class Connections(Transport):
             return
         self._open_lanes.end_keys(raft_ids)
         self.end_keys(raft_ids.values())
+        self._announced.forget(raft_ids.values())
         if self._teller in raft_ids.values():
             self._told = self._membership
         self._connect()

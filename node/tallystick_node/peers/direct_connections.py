@@ -24,6 +24,8 @@ from tallystick_node.peers.certificates import LinkCertificates
 from tallystick_node.peers.identity import node_name, transport_identity
 from tallystick_node.peers.tls import secure
 from tallystick_node.peers.wire import (
+    ADDRESS_REQUEST,
+    ADDRESSES,
     HELLO,
     NOTE_ANSWER,
     REFUSAL,
@@ -131,6 +133,7 @@ class OutboundConnection:
         self._link = DirectConnection(self._take)
         self.send = self._link.send
         self._hello: asyncio.Future[bytes | None] = asyncio.get_running_loop().create_future()
+        self._announcement = b""
         self._refusal: PeerRefusalError | None = None
         self._asked: deque[tuple[asyncio.Future[bytes | None], float]] = deque()
         self._notes: dict[bytes, asyncio.Future[bytes | None]] = {}
@@ -146,13 +149,16 @@ class OutboundConnection:
         await secure(connection, self._link, certificates.dialling(), node_name(peer))
         self._link.ended.add_done_callback(self._end)
 
-    async def greet(self, lane: bytes, hello: Hello) -> Hello | None:
+    async def greet(self, lane: bytes, hello: Hello, announcement: bytes = b"") -> Hello | None:
         """Sends this node's hello and returns the peer's, or None if it is malformed.
+
+        `announcement` has this node's addresses, and is sent once if the peer requests it.
 
         Raises:
             PeerRefusalError: The peer rejected this node.
             ssl.SSLError, OSError: The connection failed.
         """
+        self._announcement = announcement
         self._link.send(lane + hello.encode())
         answer = await self._hello
         if answer is None:
@@ -218,6 +224,9 @@ class OutboundConnection:
             note = self._notes.pop(body[:SIZE_BYTES], None)
             if note is not None and not note.done():
                 note.set_result(body[SIZE_BYTES:])
+        elif kind == ADDRESS_REQUEST and self._announcement:
+            self._link.send(ADDRESSES + self._announcement)
+            self._announcement = b""
         elif kind == REFUSAL:
             refusal, _, detail = body.decode(errors="replace").partition("\n")
             self._refusal = PeerRefusalError(refusal, detail)

@@ -67,8 +67,13 @@ class InboundStreams:
         lineage: RestoreEpoch,
         pins: Incarnations,
         opened: Callable[[int], None] = lambda _: None,
+        announced: Callable[[int, bytes], None] = lambda *_: None,
     ) -> None:
-        """Accepts the peers in `others`, and calls `opened` when one opens a stream."""
+        """Accepts the peers in `others`.
+
+        `opened` is called when one opens a stream, and `announced` when it sends its addresses.
+        """
+        self.announced = announced
         self._opened = opened
         self.hello = lineage.hello
         self._lineage = lineage

@@ -99,9 +99,10 @@ class Transport:
         addresses_of: Callable[[Member], tuple[str, ...]],
         pins: Incarnations,
         events: LinkEvents,
+        announcement: bytes,
     ) -> None:
         """Creates no streams yet. `addresses_of` lists the addresses to try for a peer."""
-        self._shared = (identity, certificates, proofs, lineage, pins, events)
+        self._shared = (identity, certificates, proofs, lineage, pins, events, announcement)
         self._lanes: dict[tuple[int, bool], PeerStream] = {}
         self._tasks: dict[PeerStream, asyncio.Task[None]] = {}
         self._addresses_of = addresses_of
@@ -213,6 +214,7 @@ class PeerStream:
         lineage: RestoreEpoch,
         pins: Incarnations,
         events: LinkEvents,
+        announcement: bytes,
     ) -> None:
         self.peer = peer
         self.name = LANES[lane]
@@ -228,6 +230,7 @@ class PeerStream:
         self._lineage = lineage
         self._pins = pins
         self._events = events
+        self._announcement = announcement
         self._way: OutboundConnection | GrpcStream | None = None
         self._listed: frozenset[bytes] | None = None  # None accepts any key
         self._warned: dict[str, str] = {}  # the latest reason, by address
@@ -299,7 +302,7 @@ class PeerStream:
             await self._serve_by_stream()
             return
         try:
-            await self._greet(link, link.greet(self._lane, self._hello))
+            await self._greet(link, link.greet(self._lane, self._hello, self._announcement))
             await self._use(link)
         finally:
             link.close()

@@ -20,6 +20,9 @@ is several times the cost of the payment in it (ADR 0013):
     ──────────── TLS 1.3 begins; both present their certificates ─────────
     stream type, hello             ─▶
                                   ◀─    HELLO, hello
+                                  ◀─    ADDRESS_REQUEST, on the control stream; earlier releases
+                                        neither send nor answer it
+    ADDRESSES, its own addresses   ─▶   (announced_addresses.py)
     frames                         ─▶
     an empty message               ─▶
                                   ◀─    VITALS, the health probe response
@@ -60,6 +63,8 @@ HELLO: Final = b"H"
 VITALS_ANSWER: Final = b"V"
 NOTE_ANSWER: Final = b"N"
 SIZE_BYTES: Final = 8  # shorter than any Raft frame
+ADDRESS_REQUEST: Final = b"A"
+ADDRESSES: Final = b"addresses "  # no Raft frame starts like this
 REFUSAL: Final = b"R"
 LANES: Final = {b"B": BULK, b"C": CONTROL}
 _HELLO: Final = struct.Struct("<32s16sH")
