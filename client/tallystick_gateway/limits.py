@@ -81,10 +81,15 @@ COMMISSION_EVERY_S: Final = 30.0
 
 # --- The database
 
-# A query that takes longer counts as an outage.
+# A query that takes longer counts as an outage, and its connection is replaced. A lost replica
+# keeps its locks for as long.
 DATABASE_TIMEOUT_S: Final = 4.0
+# The same for migrations, imports, backups, restores and the rotation of the secret.
+DATABASE_BULK_TIMEOUT_S: Final = 300.0
 # How long a writer waits for SQLite's lock. Importing or encrypting many keys holds it for seconds.
-DATABASE_LOCK_S: Final = 60.0
+DATABASE_LOCK_S: Final = 10.0
+# A failure that repeats is logged this often.
+DATABASE_LOG_EVERY_S: Final = 10.0
 DATABASE_THREADS: Final = 2
 # Each cached API key takes 2 kB, and each change searches them. A lookup takes half a millisecond.
 MAX_CACHED_KEYS: Final = 2_000

@@ -77,7 +77,7 @@ class Reloader:
                 if self._providers_revision != self._state.providers_revision:
                     await self._load()
             except DatabaseUnavailable:
-                pass  # the poll reports it
+                pass  # already logged
             except TallystickError as error:
                 if checks % _RETRY_EVERY == 0:
                     _LOG.error("Changes in the database are not applied: %s", error)

@@ -36,6 +36,7 @@ class SharedState:
         keys: The API keys, for use in `run`.
         is_shared: Whether other processes serve the same customers.
         is_unreachable: Whether the latest poll failed.
+        is_read_only: Whether the database refused writes at the latest poll.
         revision: The database's revision at the latest poll.
         providers_revision: The revision of the latest change to providers.
     """
@@ -43,7 +44,7 @@ class SharedState:
     def __init__(self, keys: ApiKeys, *, is_shared: bool) -> None:
         self.keys = keys
         self.is_shared = is_shared
-        self.is_unreachable = False
+        self.is_unreachable = self.is_read_only = False
         self.revision = self.providers_revision = -1
         self._database = keys.database
         self._threads = ThreadPoolExecutor(limits.DATABASE_THREADS, "database")
@@ -51,6 +52,7 @@ class SharedState:
         self._lookup_threads = ThreadPoolExecutor(limits.DATABASE_THREADS, "database-keys")
         self._poll_thread = ThreadPoolExecutor(1, "database-poll")
         self._lookups = 0
+        self._next_log_s = 0.0
         self._cache: OrderedDict[str, tuple[ApiKey, Payer]] = OrderedDict()  # by hash
         self._conversations: OrderedDict[str, tuple[str, int]] = OrderedDict()
         self._unwritten: dict[str, tuple[str, int]] = {}
@@ -69,8 +71,12 @@ class SharedState:
         future = asyncio.get_running_loop().run_in_executor(threads or self._threads, work)
         try:
             return await asyncio.wait_for(future, limits.DATABASE_TIMEOUT_S)
-        except TimeoutError:
-            raise DatabaseUnavailable(_NO_ANSWER) from None
+        except (TimeoutError, DatabaseUnavailable) as error:
+            reason = error.message if isinstance(error, DatabaseUnavailable) else _NO_ANSWER
+        if threads is not self._poll_thread and time.monotonic() >= self._next_log_s:
+            self._next_log_s = time.monotonic() + limits.DATABASE_LOG_EVERY_S
+            _LOG.warning("A query failed: %s", reason)
+        raise DatabaseUnavailable(reason)
 
     async def find_key(self, hashed: str) -> tuple[ApiKey, Payer] | None:
         """Returns the API key with this hash and its payer, unless it is unknown or revoked."""
@@ -168,6 +174,10 @@ class SharedState:
             for hashed in [x for x, (key, _) in self._cache.items() if key.name in names]:
                 del self._cache[hashed]
         self.revision, self.providers_revision = revision, providers
+        is_read_only = await self.run(self._database.is_read_only, self._poll_thread)
+        if is_read_only != self.is_read_only:
+            _LOG.warning("The database is %s.", "read-only" if is_read_only else "writable again")
+        self.is_read_only = is_read_only
 
     async def poll_forever(self) -> None:
         def prune() -> None:
@@ -184,6 +194,9 @@ class SharedState:
                     _LOG.warning("New calls get 503: %s", error)
                 self.is_unreachable = True
                 continue
+            except Exception:
+                self.is_unreachable = True  # cached keys may be revoked before the restart
+                raise
             if self.is_unreachable:
                 _LOG.warning("The database answers again.")
                 self._cache.clear()  # it may have been restored from a backup
@@ -217,8 +230,13 @@ class SharedState:
             name=name, value="", count=1, expires_at=now + seconds
         )
         upsert = insert.on_conflict_do_update(index_elements=["name"], set_=new)
+        columns = LEASES.c["count"], LEASES.c.expires_at
         with self._database.connect() as connection:
-            row = connection.execute(upsert.returning(LEASES.c["count"], LEASES.c.expires_at)).one()
+            if self._database.is_remote:  # saves a round trip while the row is locked
+                row = connection.execute(upsert.returning(*columns)).one()
+            else:
+                connection.execute(upsert)
+                row = connection.execute(select(*columns).where(LEASES.c.name == name)).one()
         return row[0], row[1]
 
 

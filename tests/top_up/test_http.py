@@ -239,7 +239,7 @@ async def test_one_event_delivered_20_times_to_two_replicas_with_kills(shop: Sho
         # A trigger holds both replicas between the ledger's commit and the update of the row.
         with shop.database.connect() as connection:
             connection.exec_driver_sql(_HOLD_COMPLETION)
-        with shop.database.connect() as lock:
+        with shop.database.connect(is_bulk=True) as lock:
             lock.exec_driver_sql("SELECT pg_advisory_xact_lock(1)")
             sent = [asyncio.create_task(post(x.url)) for x in replicas * 4]
             async with asyncio.timeout(TIMEOUT_S):

@@ -101,10 +101,11 @@ async def health(
     """
     servers = await upstreams.check(each.route for each in service.catalog.upstreams)
     down = sum(not server.is_up for server in servers.values())
+    database = "read_only" if service.state.is_read_only else "ok"
     body = {
         "ledger": "away" if service.holds.is_unreachable else "ok",
         "journal": "ok" if service.holds.journal.is_writable() else "full",
-        "database": "away" if service.state.is_unreachable else "ok",
+        "database": "away" if service.state.is_unreachable else database,
         "load": "overloaded" if is_overloaded else "ok",
         "upstreams": "down" if 0 < down == len(servers) else "degraded" if down else "ok",
     }

@@ -6,14 +6,15 @@ Everything here blocks. A running gateway calls it from threads: see `shared_sta
 import json
 import os
 import re
+import sqlite3
 import weakref
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
-from sqlalchemy import URL, Connection, Engine, Select, Table, create_engine, make_url, select
+from sqlalchemy import URL, Connection, Engine, Select, Table, create_engine, select
 from sqlalchemy.dialects import postgresql, sqlite
 from sqlalchemy.exc import ArgumentError, DBAPIError, SQLAlchemyError
 
@@ -27,11 +28,12 @@ from tallystick_gateway.store.schema import DOCUMENTS, STATE
 
 URL_VARIABLE: Final = "TALLYSTICK_GATEWAY_DATABASE"
 SQLITE_FILE: Final = "gateway.db"
+_MIN_SQLITE: Final = (3, 24)  # for ON CONFLICT. RETURNING needs 3.35, which RHEL 9 does not have.
 _MIGRATION_LOCK: Final = 0x74616C6C79  # any number that other programs are unlikely to use
 # Errors of PostgreSQL and SQLite that waiting does not fix.
 _PERMANENT: Final = re.compile(
-    "authentication failed|no password|pg_hba|does not exist|permission denied|invalid"
-    "|not a database|malformed|unable to open|readonly"
+    "authentication failed|no password|pg_hba|does not exist|[Pp]ermission denied|invalid"
+    "|not a database|malformed|unable to open|readonly|syntax error|already exists"
 )
 
 
@@ -64,7 +66,7 @@ class Database:
         self.is_remote = bool(url)
         self._ciphers: dict[bytes, Cipher] = {}
         path = file or directory / SQLITE_FILE
-        self._engine = _postgresql(url) if url else _sqlite(path)
+        self._engine, self._set_deadlines = _postgresql(url) if url else (_sqlite(path), None)
         self._finalizer = weakref.finalize(self, self._engine.dispose)
         self._is_open = False
         self._migrate(path)
@@ -72,8 +74,9 @@ class Database:
 
     def _migrate(self, path: Path) -> None:
         with self.connect() as connection:
-            if schema.version_of(connection) == len(schema.MIGRATIONS):
+            if (version := schema.version_of(connection)) == len(schema.MIGRATIONS):
                 return
+        with self.connect(is_bulk=version > 0) as connection:
             if self.is_remote:
                 connection.exec_driver_sql(f"SELECT pg_advisory_xact_lock({_MIGRATION_LOCK})")
             else:
@@ -86,14 +89,17 @@ class Database:
         self._finalizer()
 
     @contextmanager
-    def connect(self) -> Iterator[Connection]:
-        """Runs the `with` body in one transaction.
+    def connect(self, *, is_bulk: bool = False) -> Iterator[Connection]:
+        """Runs the `with` body in one transaction. `is_bulk` gives it minutes instead of seconds.
 
         Raises:
             DatabaseUnavailable: The database does not answer, or refuses a statement.
         """
+        timeout_s = limits.DATABASE_BULK_TIMEOUT_S if is_bulk else limits.DATABASE_TIMEOUT_S
         try:
             with self._engine.begin() as connection:
+                if self._set_deadlines:
+                    self._set_deadlines(connection, timeout_s)
                 yield connection
         except SQLAlchemyError as error:
             cause = error.orig if isinstance(error, DBAPIError) else error
@@ -103,16 +109,28 @@ class Database:
             raise kind(f"Cannot use the gateway's database: {reason}.") from None
 
     @contextmanager
-    def change(self) -> Iterator[Change]:
+    def change(self, *, is_bulk: bool = False) -> Iterator[Change]:
         """Like `connect`, for changes that running gateways must notice."""
-        with self.connect() as connection:
-            increment = STATE.update().values(revision=STATE.c.revision + 1)
-            revision = connection.execute(increment.returning(STATE.c.revision)).scalar_one()
-            yield Change(connection, revision)
+        with self.connect(is_bulk=is_bulk) as connection:
+            connection.execute(STATE.update().values(revision=STATE.c.revision + 1))
+            yield Change(connection, connection.execute(select(STATE.c.revision)).scalar_one())
 
     def insert(self, table: Table) -> postgresql.Insert | sqlite.Insert:
-        """Returns an INSERT that supports ON CONFLICT."""
-        return postgresql.insert(table) if self.is_remote else sqlite.insert(table)
+        """Returns an INSERT that supports ON CONFLICT and `rowcount`."""
+        insert = postgresql.insert(table) if self.is_remote else sqlite.insert(table)
+        return insert.execution_options(preserve_rowcount=True)
+
+    def is_read_only(self) -> bool:
+        """Returns whether PostgreSQL refuses writes. If so, it closes the pooled connections,
+        because new ones may reach the new primary.
+        """
+        if not self.is_remote:
+            return False
+        with self.connect() as connection:
+            if connection.exec_driver_sql("SHOW transaction_read_only").scalar() == "off":
+                return False
+        self._engine.dispose()
+        return True
 
     def cipher(self, change: Change) -> Cipher:
         """Returns the cipher to encrypt with. The first use chooses the database's secret."""
@@ -174,9 +192,20 @@ class Database:
 
     def write_document(self, name: str, content: object) -> None:
         with self.change() as change:
-            sealed = self.cipher(change).encrypt(json.dumps(content).encode(), {"name": name})
-            change.connection.execute(DOCUMENTS.delete().where(DOCUMENTS.c.name == name))
-            change.connection.execute(DOCUMENTS.insert().values(name=name, sealed=sealed))
+            self._write_document(change, name, content)
+
+    def update_document(self, name: str, update: Callable[[Any], object], default: object) -> None:
+        """Replaces a document, or else `default`, with what `update` makes of it, atomically."""
+        with self.change() as change:
+            query = select(DOCUMENTS).where(DOCUMENTS.c.name == name)
+            row = change.connection.execute(query).mappings().first()
+            old = default if row is None else json.loads(self.cipher(change).decrypt(row))
+            self._write_document(change, name, update(old))
+
+    def _write_document(self, change: Change, name: str, content: object) -> None:
+        sealed = self.cipher(change).encrypt(json.dumps(content).encode(), {"name": name})
+        change.connection.execute(DOCUMENTS.delete().where(DOCUMENTS.c.name == name))
+        change.connection.execute(DOCUMENTS.insert().values(name=name, sealed=sealed))
 
 
 def select_sealed(table: Table) -> Select[Any]:
@@ -193,6 +222,11 @@ def _configured_url(directory: Path) -> str | None:
 
 
 def _sqlite(path: Path) -> Engine:
+    if sqlite3.sqlite_version_info < _MIN_SQLITE:
+        raise ConfigurationError(
+            f"This Python has SQLite {sqlite3.sqlite_version}. The gateway needs 3.24 or later.",
+            advice="Use another build of Python.",
+        )
     try:
         path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         # Never open an existing file: closing it would drop this process's SQLite locks.
@@ -203,35 +237,23 @@ def _sqlite(path: Path) -> Engine:
     return create_engine(
         URL.create("sqlite", database=str(path.absolute())),
         hide_parameters=True,
+        pool_timeout=limits.DATABASE_TIMEOUT_S,
         connect_args={"timeout": limits.DATABASE_LOCK_S},
     )
 
 
-def _postgresql(text: str) -> Engine:
-    try:
-        url = make_url(text)
-    except (ArgumentError, ValueError):
-        url = None
-    if url is None or url.get_backend_name() not in {"postgresql", "postgres"}:
-        raise ConfigurationError(  # without the value, which can contain a password
-            f"Invalid `database` or {URL_VARIABLE}. Expected postgresql://USER@HOST/NAME.",
-            advice=f"Leave it unset to use SQLite, in the file {SQLITE_FILE}.",
-        )
-    seconds = int(limits.DATABASE_TIMEOUT_S)
-    options = {
-        "connect_timeout": seconds,
-        "tcp_user_timeout": 2_000 * seconds,
-        "keepalives_idle": seconds,
-        "keepalives_interval": 1,
-    }
-    try:
-        return create_engine(
-            url.set(drivername="postgresql+psycopg"),
-            hide_parameters=True,
-            connect_args={name: value for name, value in options.items() if name not in url.query},
-        )
-    except ImportError as error:
-        raise ConfigurationError(
-            "PostgreSQL needs psycopg, which is not installed.",
-            advice="Run: pip install 'psycopg[binary]'",
-        ) from error
+def _postgresql(url: str) -> tuple[Engine, Callable[[Connection, float], None]]:
+    if re.match(r"postgres(ql)?(\+\w+)?://", url):
+        try:
+            from tallystick_gateway.store import postgresql as driver  # noqa: PLC0415 - an extra
+        except ImportError as error:
+            raise ConfigurationError(
+                "PostgreSQL needs psycopg, which is not installed.",
+                advice="Run: pip install 'psycopg[binary]'",
+            ) from error
+        with suppress(ArgumentError, ValueError):
+            return driver.open_engine(url), driver.set_deadlines
+    raise ConfigurationError(  # without the value, which can contain a password
+        f"Invalid `database` or {URL_VARIABLE}. Expected postgresql://USER@HOST/NAME.",
+        advice=f"Leave it unset to use SQLite, in the file {SQLITE_FILE}.",
+    )

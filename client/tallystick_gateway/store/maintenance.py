@@ -21,6 +21,7 @@ from tallystick_gateway.store.schema import (
     DOCUMENTS,
     PROVIDERS,
     STATE,
+    refuse_foreign_tables,
 )
 
 _ENCRYPTED: Final = (API_KEYS, PROVIDERS, DOCUMENTS)
@@ -44,7 +45,7 @@ def back_up(database: Database, path: Path) -> None:
         partial = Path(folder.name, SQLITE_FILE)
         with (
             closing(Database(database.directory, file=partial)) as copy,
-            database.connect() as source,
+            database.connect(is_bulk=True) as source,
             copy.connect() as target,
         ):
             if database.is_remote:
@@ -72,8 +73,9 @@ def restore(database: Database, path: Path) -> None:
 
 
 def _restore(database: Database, copy: Database) -> None:
-    with database.change() as change, copy.connect() as source:
+    with database.change(is_bulk=True) as change, copy.connect() as source:
         target = change.connection
+        refuse_foreign_tables(target, is_new=False)  # release 0.4.0 adopted them
         tables = API_KEYS, PROVIDERS, *_TOP_UPS
         if any(target.execute(select(each).limit(1)).first() for each in tables):
             raise ConfigurationError(
@@ -96,7 +98,7 @@ def rotate_secret(database: Database) -> int:
     if not secret:
         raise ConfigurationError(f"Set {SECRET_VARIABLE} to the new secret.")
     new, count = Cipher(secret), 0
-    with database.change() as change:
+    with database.change(is_bulk=True) as change:
         old, connection = database.cipher(change), change.connection
         for table in _ENCRYPTED:
             (key,) = table.primary_key

@@ -1,4 +1,4 @@
-"""The database's tables, and the migrations that create them.
+"""The database's current tables. A change needs a new step in `migrations.py`.
 
 The database holds credentials, records of outside payments and derived data, never balances. Ids
 are in hexadecimal, and times in seconds since 1970 unless their name ends in `_ns`.
@@ -6,6 +6,7 @@ Each `sealed` column is encrypted: see `encryption.py`.
 """
 
 from collections.abc import Callable
+from functools import partial
 from typing import Final
 
 from sqlalchemy import (
@@ -24,6 +25,7 @@ from sqlalchemy import (
 )
 
 from tallystick_gateway.errors import ConfigurationError
+from tallystick_gateway.store import migrations
 
 METADATA: Final = MetaData()
 
@@ -155,20 +157,10 @@ CODES: Final = Table(
 )
 
 
-def _create(connection: Connection) -> None:
-    METADATA.create_all(connection)
-    connection.execute(STATE.insert().values(schema_version=0, revision=0))
-
-
-def _add_console(connection: Connection) -> None:
-    for column in ("parent", "label"):
-        connection.exec_driver_sql(f"ALTER TABLE api_keys ADD {column} TEXT NOT NULL DEFAULT ''")
-    connection.exec_driver_sql("CREATE INDEX ix_api_keys_parent ON api_keys (parent)")
-    METADATA.create_all(connection)  # only the missing tables
-
-
-# A database of version N has had the first N of these. Append to change the schema.
-MIGRATIONS: Final[list[Callable[[Connection], None]]] = [_create, _add_console]
+# A database of version N has had the first N of these.
+MIGRATIONS: Final[list[Callable[[Connection], None]]] = [
+    partial(migrations.run, script) for script in migrations.SCRIPTS
+]
 
 
 def version_of(connection: Connection) -> int:
@@ -189,10 +181,24 @@ def version_of(connection: Connection) -> int:
     return version
 
 
+def refuse_foreign_tables(connection: Connection, *, is_new: bool) -> None:
+    """Raises ConfigurationError if another program's table has the name of one of ours."""
+    found = inspect(connection)
+    for name, table in METADATA.tables.items():
+        if found.has_table(name) and (
+            is_new or {x["name"] for x in found.get_columns(name)} != {*table.columns.keys()}
+        ):
+            raise ConfigurationError(
+                f"The database has a table `{name}` that does not belong to a gateway.",
+                advice="Give the gateway an empty database of its own.",
+            )
+
+
 def migrate(connection: Connection) -> None:
     """Brings a database to the current schema. The caller must hold an exclusive transaction."""
     version = version_of(connection)
-    # `_create` makes the current tables, so an empty database needs no other step.
-    for step in MIGRATIONS[version:] if version else MIGRATIONS[:1]:
+    if not version:
+        refuse_foreign_tables(connection, is_new=True)
+    for step in MIGRATIONS[version:]:
         step(connection)
     connection.execute(STATE.update().values(schema_version=len(MIGRATIONS)))

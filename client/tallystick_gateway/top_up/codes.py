@@ -64,9 +64,7 @@ class Codes:
             **batch, created_at_ns=time.time_ns(), expires_at=expires_at, is_revoked=False
         )
         with self._database.connect() as connection:
-            if not connection.execute(
-                insert.on_conflict_do_nothing().returning(CODE_BATCHES.c.id)
-            ).first():
+            if not connection.execute(insert.on_conflict_do_nothing()).rowcount:
                 raise NameTaken(
                     f"The batch {batch_id} already exists.",
                     advice="Its codes cannot be shown again. If they are lost, revoke it.",

@@ -1,0 +1,70 @@
+"""The steps that create the database's tables. A released step never changes, so each has its own
+DDL and uses nothing from `schema.py`.
+"""
+
+from typing import Final
+
+from sqlalchemy import Connection
+
+_VERSION_1: Final = """
+CREATE TABLE gateway_state (
+    schema_version INTEGER NOT NULL PRIMARY KEY, revision BIGINT NOT NULL, account TEXT,
+    secret_check {bytes});
+CREATE TABLE api_keys (
+    name TEXT NOT NULL PRIMARY KEY, hash TEXT NOT NULL, account TEXT NOT NULL,
+    principal TEXT NOT NULL, spend_key TEXT NOT NULL, mandate TEXT NOT NULL,
+    made_at BIGINT NOT NULL, revoked_at BIGINT NOT NULL, discount INTEGER NOT NULL,
+    tag TEXT NOT NULL, mandates JSON NOT NULL, expires_at BIGINT NOT NULL, models JSON NOT NULL,
+    providers JSON NOT NULL, regions JSON NOT NULL, rate_limit INTEGER NOT NULL,
+    sealed {bytes} NOT NULL, position BIGINT NOT NULL, revision BIGINT NOT NULL, UNIQUE (hash));
+CREATE INDEX ix_api_keys_account ON api_keys (account);
+CREATE INDEX ix_api_keys_spend_key ON api_keys (spend_key);
+CREATE INDEX ix_api_keys_revision ON api_keys (revision);
+CREATE TABLE customers (
+    account TEXT NOT NULL PRIMARY KEY, principal TEXT NOT NULL, name TEXT NOT NULL);
+CREATE INDEX ix_customers_name ON customers (name);
+CREATE TABLE providers (
+    account TEXT NOT NULL PRIMARY KEY, name TEXT NOT NULL, sealed {bytes} NOT NULL,
+    is_removed BOOLEAN NOT NULL, is_suspended BOOLEAN NOT NULL, totals JSON NOT NULL,
+    position BIGINT NOT NULL, revision BIGINT NOT NULL);
+CREATE TABLE documents (name TEXT NOT NULL PRIMARY KEY, sealed {bytes} NOT NULL);
+CREATE TABLE leases (
+    name TEXT NOT NULL PRIMARY KEY, value TEXT NOT NULL, count BIGINT NOT NULL,
+    expires_at BIGINT NOT NULL);
+CREATE INDEX ix_leases_expires_at ON leases (expires_at);
+INSERT INTO gateway_state (schema_version, revision) VALUES (1, 0)
+"""
+_VERSION_2: Final = """
+ALTER TABLE api_keys ADD parent TEXT NOT NULL DEFAULT '';
+ALTER TABLE api_keys ADD label TEXT NOT NULL DEFAULT '';
+CREATE INDEX ix_api_keys_parent ON api_keys (parent);
+CREATE TABLE logins (
+    hash TEXT NOT NULL PRIMARY KEY, is_link BOOLEAN NOT NULL, role TEXT NOT NULL,
+    subject TEXT NOT NULL, created_at BIGINT NOT NULL, expires_at BIGINT NOT NULL);
+CREATE INDEX ix_logins_subject ON logins (subject);
+CREATE INDEX ix_logins_expires_at ON logins (expires_at);
+CREATE TABLE credits (
+    source TEXT NOT NULL, payment_id TEXT NOT NULL, account TEXT NOT NULL, amount TEXT NOT NULL,
+    note TEXT NOT NULL, created_at_ns BIGINT NOT NULL, sequence BIGINT NOT NULL,
+    failure TEXT NOT NULL, envelope {bytes} NOT NULL, float_account TEXT NOT NULL DEFAULT '',
+    PRIMARY KEY (source, payment_id));
+CREATE INDEX ix_credits_account ON credits (account);
+CREATE INDEX ix_credits_created_at_ns ON credits (created_at_ns);
+CREATE INDEX ix_credits_sequence ON credits (sequence);
+CREATE TABLE float_transfers (
+    reference TEXT NOT NULL PRIMARY KEY, float_account TEXT NOT NULL, account TEXT NOT NULL,
+    amount TEXT NOT NULL, sequence BIGINT NOT NULL, timestamp_ns BIGINT NOT NULL);
+CREATE INDEX ix_float_transfers_timestamp_ns ON float_transfers (timestamp_ns);
+CREATE TABLE code_batches (
+    id TEXT NOT NULL PRIMARY KEY, note TEXT NOT NULL, amount TEXT NOT NULL, size INTEGER NOT NULL,
+    created_at_ns BIGINT NOT NULL, expires_at BIGINT NOT NULL, is_revoked BOOLEAN NOT NULL);
+CREATE TABLE codes (hash TEXT NOT NULL PRIMARY KEY, batch TEXT NOT NULL);
+CREATE INDEX ix_codes_batch ON codes (batch)
+"""
+SCRIPTS: Final = (_VERSION_1, _VERSION_2)
+
+
+def run(script: str, connection: Connection) -> None:
+    binary = "BLOB" if connection.dialect.name == "sqlite" else "BYTEA"
+    for statement in script.format(bytes=binary).split(";"):
+        connection.exec_driver_sql(statement.strip())
