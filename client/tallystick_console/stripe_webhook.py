@@ -22,10 +22,12 @@ from tallystick_gateway.errors import (
 from tallystick_gateway.fairness import RateLimit
 from tallystick_gateway.settings import Settings, Stripe
 from tallystick_gateway.top_up import TopUps
+from tallystick_gateway.top_up.refunds import STRIPE_SOURCE
 
-SOURCE: Final = "stripe"
+SOURCE: Final = STRIPE_SOURCE
 MAX_AGE_S: Final = 300  # of the signature, which Stripe renews for each delivery
 _PAID_EVENTS: Final = {"checkout.session.completed", "checkout.session.async_payment_succeeded"}
+_REFUND_EVENTS: Final = {"charge.refunded", "charge.dispute.created"}
 # The decimals of amounts in Stripe's API, if not 2. ISK and UGX have none, but are sent with 2.
 _DECIMALS: Final = dict.fromkeys(
     "bif clp djf gnf jpy kmf krw mga pyg rwf vnd vuv xaf xof xpf".split(),  # noqa: SIM905 - shorter
@@ -64,6 +66,15 @@ class _Session(BaseModel):
     payment_intent: str | None = Field(default=None, pattern=r"^[A-Za-z0-9_]{1,100}$")
 
 
+class _Refund(BaseModel):
+    """A refunded Charge, or a Dispute, which has no `amount_refunded`."""
+
+    payment_intent: str = Field(pattern=r"^[A-Za-z0-9_]{1,100}$")
+    amount: StrictInt = Field(ge=0)
+    amount_refunded: StrictInt | None = Field(default=None, ge=0)
+    refunded: StrictBool = False
+
+
 async def receive(top_ups: TopUps, settings: Settings, body: bytes, signature: str) -> _Response:
     """Handles one delivery, and returns the HTTP status and the JSON body.
 
@@ -80,27 +91,34 @@ async def receive(top_ups: TopUps, settings: Settings, body: bytes, signature: s
             _log.warning("Rejected a Stripe signature. Check %s.", options.secret_variable)
         return 400, {"error": f"The signature is invalid, or older than {MAX_AGE_S} seconds."}
     try:
-        event = _Event.model_validate_json(body)
-        if reason := _reason_to_ignore(event, options):
-            return 200, {"status": "ignored", "reason": reason}
-        session = _Session.model_validate(event.data.object)
+        return await _handle(top_ups, options, _Event.model_validate_json(body))
     except ValidationError as error:
         place = ".".join(map(str, error.errors()[0]["loc"])) or "JSON"
         _log.warning("Stripe sent an event with an invalid %s.", place)
         return 400, {"error": f"The event is malformed: invalid {place}."}
-    try:
-        return await _credit(top_ups, options, event, session)
     except (CreditPending, DatabaseUnavailable) as error:
+        _log.warning("Stripe's event gets 503, and will be sent again. %s", error.message)
         return 503, {"error": error.message}
+
+
+async def _handle(top_ups: TopUps, options: Stripe, event: _Event) -> _Response:
+    if reason := _reason_to_ignore(event, options):
+        return 200, {"status": "ignored", "reason": reason}
+    if event.type in _REFUND_EVENTS:
+        return await _refund(top_ups, _Refund.model_validate(event.data.object))
+    return await _credit(top_ups, options, event, _Session.model_validate(event.data.object))
 
 
 def _reason_to_ignore(event: _Event, options: Stripe) -> str:
     session = event.data.object
-    if event.type not in _PAID_EVENTS:
+    if event.type not in _PAID_EVENTS | _REFUND_EVENTS:
         return "the event is of another type"
     if options.live_mode and not event.livemode:
         return "the event is from test mode"
-    if session.get("payment_status") != "paid":
+    if event.type in _REFUND_EVENTS:
+        return "" if session.get("payment_intent") else "the payment is not a top-up"
+    status = session.get("payment_status")
+    if status != "paid" and (status, session.get("amount_total")) != ("no_payment_required", 0):
         return "the session is not paid"  # a delayed payment sends another event
     link, reference = session.get("payment_link"), str(session.get("client_reference_id"))
     # An unknown link with an account's id may be a mistake in the settings, so it is recorded.
@@ -135,15 +153,33 @@ async def _credit(top_ups: TopUps, options: Stripe, event: _Event, session: _Ses
     try:
         if session.currency != options.currency:
             raise InvalidArgument(f"The currency is {session.currency}, not {options.currency}.")
-        amount = top_ups.read_amount(_decimal(max(0, session.amount_total - tax), session.currency))
+        fixed = next((x.credit for x in options.links if x.id == session.payment_link), None)
+        net = _decimal(max(0, session.amount_total - tax), session.currency)
+        amount = top_ups.read_amount(fixed or net)
         account = _require_top_up(event, session, options)
-        await top_ups.credit(SOURCE, session.id, account, amount, note)
+        _require_payment(amount)
+        await top_ups.credit(SOURCE, session.id, account, amount, note, is_automatic=True)
     except InvalidArgument as error:
         await top_ups.record_failure(SOURCE, session.id, amount, note, error.message)
         return _failed(session, error.message)
     except (CreditFailed, CreditConflict) as error:  # both are recorded already
         return _failed(session, error.message)
     return 200, {"status": "credited"}
+
+
+def _require_payment(amount: int) -> None:
+    if not amount:
+        raise InvalidArgument("Nothing was paid, and the link has no fixed `credit`.")
+
+
+async def _refund(top_ups: TopUps, refund: _Refund) -> _Response:
+    amount = refund.amount if refund.amount_refunded is None else refund.amount_refunded
+    is_full = refund.refunded or refund.amount_refunded == refund.amount
+    status = "recorded"
+    for credit in await top_ups.refund(refund.payment_intent, amount, is_full=is_full):
+        status = credit.status
+        _log.warning("%s was refunded or disputed. Its status is: %s.", credit.name, status)
+    return 200, {"status": status}
 
 
 def _failed(session: _Session, reason: str) -> _Response:

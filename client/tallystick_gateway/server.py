@@ -49,6 +49,7 @@ from tallystick_gateway.settings import Settings
 from tallystick_gateway.shared_state import SharedState
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.encryption import SECRET_FILE, SECRET_VARIABLE
+from tallystick_gateway.top_up import TopUps
 from tallystick_gateway.upstream import Upstreams
 from tallystick_gateway.workers import LISTEN_ADVICE, Supervisor, Worker, receive_orders, report
 from tallystick_gateway.x402 import X402
@@ -178,13 +179,7 @@ async def open_service(
         stack.push_async_callback(publisher.close)  # after the last charges
     stack.push_async_callback(holds.close)
     await recover(service, is_first=worker.is_first, releases=releases)
-    gauge = service.metrics.gauge
-    gauge("waiting", "Calls that wait for money", lambda: queue.waiting)
-    gauge("ending", "Holds that the ledger has not ended yet", lambda: holds.ending)
-    gauge("ledger_away", "1 while the ledger is unreachable", lambda: holds.is_unreachable)
-    gauge("database_away", "1 while the database is unreachable", lambda: state.is_unreachable)
-    gauge("uncharged", "Calls that were not charged", lambda: holds.uncharged)
-    gauge("journal_full", "1 while the journal cannot be written", lambda: journal.is_full)
+    _add_gauges(service, queue)
     if settings.metrics is not None and worker.socket is None:
         stack.enter_context(metrics.serving(settings.metrics, service.metrics.registry))
     publishes = worker.index == 0 and not replicas.is_replica(directory)
@@ -198,7 +193,28 @@ async def open_service(
     )
     for job in (*jobs, state.poll_forever, state.write_conversations):
         background.start(stack, job)
+    if settings.top_up and upstreams and settings.console is None and worker.index == 0:
+        background.start(stack, partial(_retry_top_ups, service))  # else the console does
     return service
+
+
+def _add_gauges(service: Service, queue: WaitQueue) -> None:
+    gauge, holds, state = service.metrics.gauge, service.holds, service.state
+    gauge("waiting", "Calls that wait for money", lambda: queue.waiting)
+    gauge("ending", "Holds that the ledger has not ended yet", lambda: holds.ending)
+    gauge("ledger_away", "1 while the ledger is unreachable", lambda: holds.is_unreachable)
+    gauge(
+        "database_away",
+        "1 while the database is unreachable or read-only",
+        lambda: state.is_unreachable or state.is_read_only,
+    )
+    gauge("uncharged", "Calls that were not charged", lambda: holds.uncharged)
+    gauge("journal_full", "1 while the journal cannot be written", lambda: holds.journal.is_full)
+
+
+async def _retry_top_ups(service: Service) -> None:
+    database = service.state.keys.database
+    await TopUps(service.holds.client, database, service.settings).retry_forever()
 
 
 async def own_provider(client: AsyncClient, settings: Settings) -> tuple[Provider, UnitId]:

@@ -30,7 +30,7 @@ _COLUMNS: Final = "time source payment_id account amount unit status sequence no
 _Amount = Annotated[list[str], typer.Argument(help="Amount with its unit, such as 12.50 USD.")]
 _Id = Annotated[str, typer.Option("--id", help="The payment's id at its source.")]
 _Source = Annotated[str, typer.Option(help="Who took the payment, such as alipay.")]
-_Verify = Annotated[bool, typer.Option("--verify", help="Also pay what a ledger restore lost.")]
+_Verify = Annotated[bool, typer.Option("--verify", help="First check all credited payments.")]
 _Note = Annotated[str, typer.Option(help="A note for your own records.")]
 
 app = typer.Typer(no_args_is_help=True)
@@ -87,7 +87,8 @@ def init(
             existing=settings.top_up,
         )
         if new_key:
-            options.report({"account": top_up.account}, "Replaced the key. Restart the gateway.")
+            file.touch()  # a running gateway then gives the key to its replicas
+            options.report({"account": top_up.account}, "Replaced the key.")
             return
         section = toml_section("top_up", {"account": top_up.account, "key": str(top_up.key)})
         text = "\n".join([read_text(file).rstrip("\n"), *section, ""])
@@ -186,7 +187,7 @@ def cancel(
 def retry(
     verify: _Verify = False, directory: Directory = DIRECTORY, as_json: JsonOption = False
 ) -> None:
-    """Complete pending payments now. A running console does this by itself."""
+    """Complete pending payments now. A running gateway does this by itself."""
 
     async def work(top_ups: TopUps) -> Report:
         lost = {"lost": await top_ups.verify()} if verify else {}

@@ -1,18 +1,19 @@
 """The float on the ledger: opening it, and reading what it has paid."""
 
 import asyncio
-from collections.abc import AsyncIterator
+import logging
+from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
-from sqlalchemy import select
-
 from tallystick import (
     AccountId,
+    AccountRow,
     AsyncClient,
     Client,
+    ConfigurationError,
     HistoryFilter,
     InvalidArgument,
     KeyNotFound,
@@ -28,13 +29,14 @@ from tallystick.environment import MACHINE
 from tallystick.keys.keyfile import new_key_file, write_key_file
 from tallystick.limits import MAX_PAGE_RECORDS
 from tallystick.profile import load_signer
+from tallystick.statements._restores import restore_since
 from tallystick_gateway.settings import TopUp
 from tallystick_gateway.store.database import Database
-from tallystick_gateway.store.schema import FLOAT_TRANSFERS
-from tallystick_gateway.top_up.payments import Credit, require_amount
+from tallystick_gateway.store.float_cache import CachedTransfer, FloatCache, Progress
+from tallystick_gateway.top_up.payments import Credit, Payments, require_amount
 
 _TRANSFERS: Final = HistoryFilter(kinds=(Kind.TRANSFER,), outcome=Outcome.EXECUTED)
-_Rows = list[dict[str, object]]
+_LOG: Final = logging.getLogger("tallystick.gateway")
 
 
 def open_float(
@@ -70,88 +72,154 @@ def open_float(
     return top_up
 
 
-class FloatHistory:
-    """Finds a payment's transfer, however long ago it was made.
+@dataclass(frozen=True, slots=True)
+class _Step:
+    """The float's transfers up to a new position. `is_last` if it had made no later ones."""
 
-    The ledger cannot search by idempotency key, so the database caches the float's transfers. A
-    search reads only the records after the cache's last one, which also repairs a restored cache.
+    progress: Progress
+    transfers: list[CachedTransfer]
+    is_last: bool
+
+
+class FloatHistory:
+    """Finds a payment's transfer, however long ago it was made, and notices lost transfers.
+
+    The ledger cannot search by idempotency key, so the database caches the float's transfers.
+    Anybody can lengthen the float's history, but only its owner can raise its posted debits. So the
+    history is read only while the known transfers do not add up to those. Each step reads at most
+    one page, and stores its progress. After a restore of the ledger, the search starts over.
     """
 
     def __init__(
-        self, client: AsyncClient, database: Database, account: AccountId, signer: Signer
+        self,
+        client: AsyncClient,
+        database: Database,
+        account: AccountId,
+        signer: Callable[[], Signer],
     ) -> None:
         self._client = client
         self._database = database
         self._account = account
         self._signer = signer
+        self._cache = FloatCache(database, account.hex())
+        self._payments = Payments(database)
+
+    async def row(self) -> AccountRow:
+        row = await self._client.accounts.get(self._account, signer=self._signer())
+        if row is None:
+            raise ConfigurationError("top_up.key does not belong to the owner of top_up.account.")
+        return row
 
     async def find(self, credit: Credit) -> Credit | None:
         """Returns the payment as the ledger has committed it, or None."""
-        async for rows in self._pages(await asyncio.to_thread(self._cached_until_ns) + 1):
-            if rows:
-                await asyncio.to_thread(self._store, rows)
-        return await asyncio.to_thread(self._look_up, credit)
-
-    async def reload(self) -> set[tuple[object, object]]:
-        """Replaces this float's cache, and returns each transfer's reference and sequence number.
-
-        The cache is never empty or incomplete meanwhile, or a concurrent search would miss a
-        transfer. Those of former floats stay, because this key cannot read them again.
-        """
-        until_ns = await asyncio.to_thread(self._cached_until_ns)
-        rows = [row async for page in self._pages(0) for row in page]
-        await asyncio.to_thread(self._store, rows, until_ns)
-        return {(row["reference"], row["sequence"]) for row in rows}
-
-    async def _pages(self, since_ns: int) -> AsyncIterator[_Rows]:
-        wanted, token = replace(_TRANSFERS, since_ns=since_ns), b""
-        while True:
-            page = await self._client.history.page(
-                self._account,
-                wanted=wanted,
-                oldest_first=True,
-                page_size=MAX_PAGE_RECORDS,
-                page_token=token,
-                signer=self._signer,
-            )
-            yield [
-                {
-                    "reference": f"{transfer.reference:x}",
-                    "float_account": self._account.hex(),
-                    "account": transfer.credit_account.hex(),
-                    "amount": str(transfer.amount),
-                    "sequence": each.sequence,
-                    "timestamp_ns": each.timestamp_ns,
-                }
-                for each in page.records
-                if isinstance(transfer := each.record, Transfer)
-                and transfer.unique
-                and transfer.debit_account == self._account
-            ]
-            if not (token := page.page_token):
-                return
-
-    def _cached_until_ns(self) -> int:
-        columns = FLOAT_TRANSFERS.c
-        own = select(columns.timestamp_ns).where(columns.float_account == self._account.hex())
-        with self._database.connect() as connection:
-            return connection.scalar(own.order_by(columns.timestamp_ns.desc()).limit(1)) or 0
-
-    def _store(self, rows: _Rows, replaces_until_ns: int = 0) -> None:
-        own = FLOAT_TRANSFERS.delete().where(FLOAT_TRANSFERS.c.float_account == self._account.hex())
-        insert = self._database.insert(FLOAT_TRANSFERS).on_conflict_do_nothing()
-        with self._database.connect() as connection:
-            if replaces_until_ns:
-                connection.execute(own.where(FLOAT_TRANSFERS.c.timestamp_ns <= replaces_until_ns))
-            if rows:
-                connection.execute(insert, rows)
-
-    def _look_up(self, credit: Credit) -> Credit | None:
-        same = FLOAT_TRANSFERS.c.reference == f"{credit.key:x}"
-        with self._database.connect() as connection:
-            row = connection.execute(select(FLOAT_TRANSFERS).where(same)).first()
-        if row is None:
+        await self.catch_up()
+        if (row := await asyncio.to_thread(self._cache.find, f"{credit.key:x}")) is None:
             return None
         account = AccountId(bytes.fromhex(row.account))
         paid = replace(credit, account=account, amount=int(row.amount))
         return replace(paid, sequence=row.sequence, float_account=row.float_account)
+
+    async def catch_up(
+        self, step_timeout_s: float | None = None, *, starts_over: bool = False
+    ) -> int:
+        """Caches all transfers made so far, and makes credited payments that are not among them
+        pending again. Returns their number.
+        """
+        lost_count, goal = 0, None
+        while True:
+            async with asyncio.timeout(step_timeout_s):
+                old = await asyncio.to_thread(self._cache.progress)
+                if (
+                    goal
+                    and old.is_verified
+                    and old.epoch == goal.epoch
+                    and old.sequence >= goal.sequence
+                ):
+                    return lost_count  # another process was faster
+                paid = await asyncio.to_thread(
+                    self._payments.paid_by,
+                    self._account.hex(),
+                    old.sequence,
+                    limit=MAX_PAGE_RECORDS,
+                )
+                step = await self._read(old, paid, starts_over=starts_over)
+                lost = await asyncio.to_thread(self._store, old, step, paid)
+            if lost is None:
+                goal = goal or (step.progress if step.is_last else None)
+            elif step.is_last and not lost:
+                return lost_count
+            else:
+                lost_count, starts_over = lost_count + len(lost), False
+
+    async def _read(self, old: Progress, paid: list[Credit], *, starts_over: bool) -> _Step:
+        """Reads the next step. The order matters: `paid`, the newest transfer, then the debits.
+        Each then includes all transfers that the one before does.
+        """
+        restore = await restore_since(self._client, old.epoch)
+        newest = await self._client.history.page(
+            self._account, wanted=_TRANSFERS, page_size=1, signer=self._signer()
+        )
+        debits = (await self.row()).debits_posted
+        if starts_over or restore or debits < old.debits:
+            return _Step(Progress(restore.epoch if restore else old.epoch), [], is_last=False)
+        known = paid if old.is_verified else []
+        if not newest.records or old.debits + sum(x.amount for x in known) != debits:
+            return await self._read_page(old, debits)
+        sequence, time_ns = newest.records[0].sequence, newest.records[0].timestamp_ns
+        transfers = [self._cached(x.key, x.account, x.amount, x.sequence, time_ns) for x in known]
+        new = Progress(old.epoch, sequence, time_ns, debits, is_verified=True)
+        return _Step(new, transfers, is_last=True)
+
+    async def _read_page(self, old: Progress, posted_debits: int) -> _Step:
+        read = partial(
+            self._client.history.page,
+            self._account,
+            wanted=replace(_TRANSFERS, since_ns=old.timestamp_ns + 1),
+            oldest_first=True,
+            page_size=MAX_PAGE_RECORDS,
+            signer=self._signer(),
+        )
+        page = await read()
+        while page.page_token and not page.records:
+            page = await read(page_token=page.page_token)
+        transfers, debits, position = [], old.debits, (old.sequence, old.timestamp_ns)
+        for each in page.records:
+            position = each.sequence, each.timestamp_ns
+            if isinstance(sent := each.record, Transfer) and sent.debit_account == self._account:
+                debits += sent.amount
+                if sent.unique:
+                    transfers.append(
+                        self._cached(sent.reference, sent.credit_account, sent.amount, *position)
+                    )
+        if is_last := not page.page_token:
+            debits = max(debits, posted_debits)  # the rest were not transfers
+        new = Progress(old.epoch, *position, debits, old.is_verified or is_last)
+        return _Step(new, transfers, is_last)
+
+    def _cached(
+        self, key: int, account: AccountId, amount: int, sequence: int, time_ns: int
+    ) -> CachedTransfer:
+        own = self._account.hex()
+        return CachedTransfer(f"{key:x}", own, account.hex(), str(amount), sequence, time_ns)
+
+    def _store(self, old: Progress, step: _Step, paid: list[Credit]) -> list[Credit] | None:
+        """Stores a step and returns the lost payments, or None if another process was faster."""
+        new = step.progress
+        due = {*self._payments.paid_by(self._account.hex(), old.sequence, new.sequence)}
+        due.update(paid if step.is_last else ())
+        found = {(x.reference, x.sequence) for x in step.transfers}
+        lost = [x for x in due if (f"{x.key:x}", x.sequence) not in found]
+        if new == old and not lost:
+            return []
+        if lost and step.is_last:  # there may be more than `paid` has room for
+            new = replace(new, is_verified=False)
+        with self._database.connect() as connection:
+            if not self._cache.swap(connection, old, new):
+                return None
+            last = None if step.is_last else new.sequence
+            self._cache.replace(connection, old.sequence, last, step.transfers)
+            for credit in lost:
+                self._payments.reopen(connection, credit)
+        for credit in lost:
+            _LOG.warning("%s is pending again: the ledger has lost its transfer.", credit.name)
+        return lost

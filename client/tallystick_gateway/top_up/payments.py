@@ -9,7 +9,7 @@ import time
 from dataclasses import dataclass
 from typing import Final, Self
 
-from sqlalchemy import ColumnElement, RowMapping, select
+from sqlalchemy import ColumnElement, Connection, RowMapping, func, select
 
 from tallystick import AccountId, InvalidArgument
 from tallystick.building.references import reference_number
@@ -22,6 +22,7 @@ NS_PER_S: Final = 1_000_000_000
 MAX_NOTE_CHARACTERS: Final = 200
 MAX_ID_CHARACTERS: Final = 255  # as Stripe's
 CANCELLED: Final = "the seller has cancelled it"  # the `failure` of a cancelled payment
+HELD: Final = "it is held for review, because it was partly refunded or is disputed"
 _IS_OPEN: Final = CREDITS.c.sequence == 0, CREDITS.c.failure != CANCELLED
 
 
@@ -83,6 +84,26 @@ class Credit:
         return reference_number(f"top-up:{self.source}:{self.payment_id}")
 
 
+@dataclass(frozen=True, slots=True)
+class Backlog:
+    """The payments that are neither credited nor cancelled. Each is in one of the counts."""
+
+    pending_count: int
+    failed_count: int
+    held_count: int
+    oldest_pending_s: int
+
+
+def backlog(database: Database) -> Backlog:
+    query = select(CREDITS.c.failure, func.count(), func.min(CREDITS.c.created_at_ns))
+    with database.connect() as connection:
+        rows = connection.execute(query.where(*_IS_OPEN).group_by(CREDITS.c.failure)).all()
+    counts = {failure: count for failure, count, _ in rows}
+    pending, held = counts.pop("", 0), counts.pop(HELD, 0)
+    ages_ns = [time.time_ns() - oldest_ns for failure, _, oldest_ns in rows if not failure]
+    return Backlog(pending, sum(counts.values()), held, max([0, *ages_ns]) // NS_PER_S)
+
+
 class Payments:
     def __init__(self, database: Database) -> None:
         self._database = database
@@ -95,9 +116,12 @@ class Payments:
         amount: int,
         note: str,
         failure: str = "",
+        *,
+        is_reviewed: bool = False,
     ) -> bool:
         """Records a payment unless it is known, and returns whether it did. A payment without a
-        `failure` replaces the account and amount of one that has failed and is not cancelled.
+        `failure` replaces the account and amount of one that has failed and is not cancelled;
+        of one that is held, only if it `is_reviewed`.
         """
         if not re.fullmatch("[a-z0-9][a-z0-9._-]{0,31}", source):
             raise InvalidArgument(
@@ -117,10 +141,10 @@ class Payments:
             insert = insert.on_conflict_do_update(
                 index_elements=list(CREDITS.primary_key),
                 set_=values | ({"note": note} if note else {}),
-                where=CREDITS.c.failure.not_in(("", CANCELLED)),
+                where=CREDITS.c.failure.not_in(("", CANCELLED, *(() if is_reviewed else (HELD,)))),
             )
         with self._database.connect() as connection:
-            return connection.execute(insert.returning(CREDITS.c.source)).first() is not None
+            return bool(connection.execute(insert).rowcount)
 
     def get(self, source: str, payment_id: str) -> tuple[Credit, bytes]:
         """Returns a payment, and its latest envelope or b"". Raises NotFound."""
@@ -155,15 +179,22 @@ class Payments:
         with self._database.connect() as connection:
             connection.execute(update.where(*_same_id(transferred), CREDITS.c.sequence == 0))
 
-    def paid_by(self, float_account: str) -> list[Credit]:
-        rows = self._rows(CREDITS.c.float_account == float_account, CREDITS.c.sequence != 0)
-        return [*map(Credit.of, rows)]
+    def paid_by(
+        self, float_account: str, after: int, last: int = 2**63 - 1, limit: int | None = None
+    ) -> list[Credit]:
+        """Returns a float's credited payments in a range of sequence numbers."""
+        own = CREDITS.c.float_account == float_account
+        query = select(CREDITS).where(own, CREDITS.c.sequence.between(after + 1, last))
+        with self._database.connect() as connection:
+            return [*map(Credit.of, connection.execute(query.limit(limit)).mappings())]
 
-    def reopen(self, lost: Credit) -> None:
+    def reopen(self, connection: Connection, lost: Credit) -> None:
         """Makes a credited payment pending. It keeps its envelope, which may still be valid."""
         update = CREDITS.update().where(*_same_id(lost), CREDITS.c.sequence == lost.sequence)
-        with self._database.connect() as connection:
-            connection.execute(update.values(sequence=0))
+        connection.execute(update.values(sequence=0))
+
+    def with_note_ending(self, text: str) -> list[Credit]:
+        return [*map(Credit.of, self._rows(CREDITS.c.note.endswith(text, autoescape=True)))]
 
     def page(
         self, account: AccountId | None, limit: int, before: int | None, *, only_open: bool

@@ -10,7 +10,7 @@ The ledger forgets idempotency keys, so they are only a second line of defense. 
    was restored from an old backup.
 4. Nor is one signed for a payment of another float, whose history this key cannot read.
 
-Cancelling takes the place of signing, under the same conditions.
+Cancelling or holding takes the place of signing, under the same conditions.
 """
 
 import asyncio
@@ -18,6 +18,7 @@ import logging
 import re
 from contextlib import suppress
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import Final
 from urllib.parse import parse_qsl, urlencode, urlsplit
 
@@ -37,6 +38,7 @@ from tallystick import (
     Presence,
     Receipt,
     RecordRefused,
+    Signer,
     Stored,
     TallystickError,
     Transfer,
@@ -53,23 +55,30 @@ from tallystick_gateway.errors import (
     CreditFailed,
     CreditPending,
     FloatExhausted,
+    NotFound,
 )
 from tallystick_gateway.json_codec import Json
 from tallystick_gateway.settings import PaymentLink, Settings
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.schema import CUSTOMERS
+from tallystick_gateway.top_up import refunds
 from tallystick_gateway.top_up.codes import CODE_SOURCE, CodeBatch, Codes, new_batch_id
 from tallystick_gateway.top_up.float_account import FloatHistory
 from tallystick_gateway.top_up.payments import (
     CANCELLED,
+    HELD,
+    MAX_NOTE_CHARACTERS,
     NO_ACCOUNT,
     Credit,
     Payments,
     require_amount,
+    require_note,
 )
 
 CREDIT_TIMEOUT_S: Final = 15  # a browser or Stripe is waiting; the payment then stays pending
+RETRY_EVERY_S: Final = 30  # each round reads the ledger a few times for each pending payment
 MAX_ATTEMPTS: Final = 8  # one is repeated only if another process has changed the row
+_REVIEW: Final = "Check it at Stripe. Then credit the amount that you keep, or cancel it."
 _NOBODYS: Final = AccountId(b"\xff" * 16)
 _BAD_ACCOUNT: Final = {
     Code.CREDIT_NOT_FOUND: "the account does not exist",
@@ -114,17 +123,32 @@ class TopUps:
         self._client = client
         self._unit = settings.unit
         self._float = AccountId(bytes.fromhex(settings.top_up.account))
-        self._signer = load_signer(settings.file(settings.top_up.key), client.genesis)
+        self._load_signer = partial(load_signer, settings.file(settings.top_up.key), client.genesis)
+        self._load_signer()
+        self._database = database
         self._payments = Payments(database)
         self._codes = Codes(database)
-        self._history = FloatHistory(client, database, self._float, self._signer)
+        self._history = FloatHistory(client, database, self._float, self._load_signer)
+
+    @property
+    def _signer(self) -> Signer:
+        """The float's key. It is read each time, so that a new one needs no restart."""
+        return self._load_signer()
 
     async def credit(
-        self, source: str, payment_id: str, account: AccountId, amount: int, note: str = ""
+        self,
+        source: str,
+        payment_id: str,
+        account: AccountId,
+        amount: int,
+        note: str = "",
+        *,
+        is_automatic: bool = False,
     ) -> Credit:
         """Transfers `amount` minor units from the float, once for each source and payment id.
 
-        Returns after the ledger has committed the transfer. It is always safe to repeat.
+        Returns after the ledger has committed the transfer. It is always safe to repeat. It also
+        releases a payment that is held for review, unless the request `is_automatic`.
 
         Raises:
             InvalidArgument: Nothing was recorded.
@@ -138,8 +162,43 @@ class TopUps:
         if len(account) != len(NO_ACCOUNT) or account in {NO_ACCOUNT, self._float}:
             raise InvalidArgument(f"Invalid account: {account.hex()}. Expected a customer's.")
         values = source, payment_id, account, amount
-        is_new = await asyncio.to_thread(self._payments.record, *values, note)
-        return replace(await self._complete(Credit(*values, created_at_ns=0)), is_new=is_new)
+        if source == refunds.STRIPE_SOURCE and not is_automatic:
+            note = await asyncio.to_thread(self._review, payment_id, note)
+        is_new = await asyncio.to_thread(
+            self._payments.record, *values, note, is_reviewed=not is_automatic
+        )
+        wanted = Credit(*values, created_at_ns=0)
+        try:
+            return replace(await self._complete(wanted, rechecks=not is_new), is_new=is_new)
+        except (CreditPending, CreditFailed) as error:
+            if is_new:
+                _log_problem(wanted, error)
+            raise
+
+    def _review(self, payment_id: str, note: str) -> str:
+        """Accepts the refunds of a held payment. Returns the note, with the PaymentIntent's id."""
+        require_note(note)
+        with suppress(NotFound):
+            known, _ = self._payments.get(refunds.STRIPE_SOURCE, payment_id)
+            intent = refunds.intent_of(known)
+            if known.failure == HELD:
+                refunds.mark_reviewed(self._database, intent)
+            if note and intent:
+                return f"{note[: MAX_NOTE_CHARACTERS - len(intent) - 1]} {intent}"
+        return note
+
+    async def refund(self, intent: str, amount: int, *, is_full: bool) -> list[Credit]:
+        """Records that Stripe has refunded `amount` of a PaymentIntent in all, and cancels or holds
+        its payment, now or when that arrives. Returns the payments that are recorded for it.
+
+        Raises:
+            CreditPending: A transfer may still be committed. If it is not, the refund applies.
+        """
+        await asyncio.to_thread(refunds.record, self._database, intent, amount, is_full=is_full)
+        for credit in await asyncio.to_thread(self._payments.with_note_ending, intent):
+            await self._apply_objection(credit)
+        found = await asyncio.to_thread(self._payments.with_note_ending, intent)
+        return [each for each in found if refunds.intent_of(each) == intent]
 
     async def record_failure(
         self, source: str, payment_id: str, amount: int, note: str, failure: str
@@ -147,22 +206,41 @@ class TopUps:
         """Records a payment that has no account, unless it is known, for the seller to assign."""
         values = source, payment_id, NO_ACCOUNT, amount, note, failure
         await asyncio.to_thread(self._payments.record, *values)
+        credit, _ = await asyncio.to_thread(self._payments.get, source, payment_id)
+        await self._apply_objection(credit)
+
+    async def retry_forever(self) -> None:
+        while True:
+            try:
+                await self.retry_pending()
+            except TallystickError as error:
+                _log.warning("Cannot retry pending top-ups: %s", error)
+            await asyncio.sleep(RETRY_EVERY_S)
 
     async def retry_pending(self) -> int:
-        """Completes the pending payments that it can, oldest first, and returns their number."""
-        count = 0
+        """Completes the pending payments that it can, oldest first, and returns their number.
+        They include those that a restore of the ledger has lost.
+        """
+        try:
+            await self._history.catch_up(CREDIT_TIMEOUT_S)
+        except (TallystickError, TimeoutError) as error:
+            _log.warning("Cannot read the float's history: %s", str(error) or "timed out")
+            return 0
+        count, exhausted = 0, []
         for credit in await asyncio.to_thread(self._payments.open):
             if credit.failure:
                 continue
             try:
                 await self._complete(credit)
                 count += 1
-            except FloatExhausted:
-                continue  # a smaller one may fit
+            except FloatExhausted as error:  # a smaller one may fit
+                exhausted.append((credit, error))
             except (CreditPending, CreditConflict, CreditFailed) as error:
-                _log.warning("%s", error.message)
+                _log_problem(credit, error)
                 if not isinstance(error.__cause__, RecordRefused | None):
                     break  # the ledger is unreachable, for the others too
+        if exhausted:
+            _log_problem(*exhausted[0])
         return count
 
     async def cancel(self, source: str, payment_id: str) -> None:
@@ -175,7 +253,7 @@ class TopUps:
         """
         credit, _ = await asyncio.to_thread(self._payments.get, source, payment_id)
         with suppress(CreditCancelled):
-            await self._complete(credit, cancels=True)
+            await self._complete(credit, cancels=True, rechecks=True)
             advice = "Only the customer can transfer it back."
             raise CreditConflict(f"{credit.name} is already credited.", advice=advice)
 
@@ -183,12 +261,7 @@ class TopUps:
         """Makes this float's credited payments pending again if the ledger does not have them, as
         after its restore from a backup. Returns their number.
         """
-        paid = await asyncio.to_thread(self._payments.paid_by, self._float.hex())
-        history = await self._history.reload()  # second, so that it is at least as recent
-        lost = [x for x in paid if (f"{x.key:x}", x.sequence) not in history]
-        for credit in lost:
-            await asyncio.to_thread(self._payments.reopen, credit)
-        return len(lost)
+        return await self._history.catch_up(starts_over=True)
 
     async def redeem(self, code: str, account: AccountId) -> Credit:
         """Credits a redemption code. The same account may repeat this.
@@ -237,9 +310,8 @@ class TopUps:
         await asyncio.to_thread(self._codes.revoke, batch_id)
         with suppress(CreditPending):
             for credit in await asyncio.to_thread(self._payments.open):
-                if await self._is_revoked(credit):
-                    with suppress(CreditConflict):
-                        await self.cancel(credit.source, credit.payment_id)
+                if credit.source == CODE_SOURCE:
+                    await self._apply_objection(credit)
 
     async def credits(
         self,
@@ -260,7 +332,7 @@ class TopUps:
         unpaid = await asyncio.to_thread(self._payments.open)
         pending = [each.amount for each in unpaid if not each.failure]
         failed_count = len(unpaid) - len(pending)
-        funds = await self._funds(await self._float_row())
+        funds = await self._funds(await self._history.row())
         return FloatStatus(*funds, len(pending), sum(pending), failed_count)
 
     def read_amount(self, text: str) -> int:
@@ -290,18 +362,20 @@ class TopUps:
             "failure": credit.failure or None,
         }
 
-    async def _is_revoked(self, credit: Credit) -> bool:
-        is_code = credit.source == CODE_SOURCE
-        return is_code and await asyncio.to_thread(self._codes.is_revoked, credit.payment_id)
+    def _objection(self, credit: Credit) -> str:
+        """Returns the `failure` that a payment must get instead of a transfer, or ""."""
+        if credit.source == CODE_SOURCE and self._codes.is_revoked(credit.payment_id):
+            return CANCELLED
+        intent = refunds.intent_of(credit)
+        return intent and refunds.failure_of(self._database, intent)
 
-    async def _float_row(self) -> AccountRow:
-        row = await self._client.accounts.get(self._float, signer=self._signer)
-        if row is None:
-            raise ConfigurationError("top_up.key does not belong to the owner of top_up.account.")
-        return row
+    async def _apply_objection(self, credit: Credit) -> None:
+        if await asyncio.to_thread(self._objection, credit):
+            with suppress(CreditFailed, CreditConflict):
+                await self._complete(credit)
 
     async def _usable_float(self, credit: Credit) -> AccountRow:
-        if (row := await self._float_row()).is_frozen or row.flags & AccountFlags.CLOSED:
+        if (row := await self._history.row()).is_frozen or row.flags & AccountFlags.CLOSED:
             raise CreditPending(f"{credit.name} is pending: the float is closed or frozen.")
         return row
 
@@ -316,28 +390,31 @@ class TopUps:
         ]
         return row.available, min(remaining, default=None)
 
-    async def _complete(self, wanted: Credit, *, cancels: bool = False) -> Credit:
-        """Returns a recorded payment once its transfer is committed."""
+    async def _complete(
+        self, wanted: Credit, *, cancels: bool = False, rechecks: bool = False
+    ) -> Credit:
+        """Returns a recorded payment once its transfer is committed. `rechecks` if it may have been
+        credited before a restore of the ledger.
+        """
         name = wanted.name
         try:
             async with asyncio.timeout(CREDIT_TIMEOUT_S):
+                if rechecks:
+                    with suppress(TallystickError):  # then the database is the best evidence
+                        await self._history.catch_up()
                 for _ in range(MAX_ATTEMPTS):
-                    credit, envelope = await asyncio.to_thread(
-                        self._payments.get, wanted.source, wanted.payment_id
-                    )
-                    if credit.failure == CANCELLED:
-                        raise CreditCancelled(f"{name} was cancelled.")
-                    if (credit.account, credit.amount) != (wanted.account, wanted.amount):
-                        amount = self._client.write_amount(credit.amount, self._unit)
-                        raise CreditConflict(
-                            f"{name} is already recorded: {amount} to {credit.account.hex()}."
-                        )
-                    if credit.failure and not cancels:
-                        raise CreditFailed(f"{name} cannot be credited: {credit.failure}.")
+                    credit, envelope = await asyncio.to_thread(self._recorded, wanted)
                     if credit.sequence:
                         return credit
-                    is_revoked = await self._is_revoked(credit)
-                    await self._attempt(credit, envelope, cancels=cancels or is_revoked)
+                    failure = (
+                        CANCELLED if cancels else await asyncio.to_thread(self._objection, credit)
+                    )
+                    if credit.failure and failure != CANCELLED:
+                        raise CreditFailed(
+                            f"{name} cannot be credited: {credit.failure}.",
+                            advice=_REVIEW if credit.failure == HELD else "",
+                        )
+                    await self._attempt(credit, envelope, failure)
         except (CreditPending, CreditConflict, CreditFailed):
             raise
         except (InsufficientFunds, FundsHeld, LimitExceeded) as error:
@@ -345,11 +422,25 @@ class TopUps:
         except TallystickError as error:
             raise CreditPending(f"{name} is pending. {error.code}: {error.message}") from error
         except TimeoutError as error:
-            raise CreditPending(f"{name} is pending: the ledger did not respond.") from error
+            reason = "the ledger did not respond, or the float's history is still being read"
+            raise CreditPending(f"{name} is pending: {reason}.") from error
         raise CreditPending(f"{name} is pending: other requests are working on it.")
 
-    async def _attempt(self, credit: Credit, envelope: bytes, *, cancels: bool) -> None:
-        """Completes, fails or cancels a payment, unless another process changes it."""
+    def _recorded(self, wanted: Credit) -> tuple[Credit, bytes]:
+        """Returns a payment's row and envelope. Raises if it is cancelled, or differs."""
+        credit, envelope = self._payments.get(wanted.source, wanted.payment_id)
+        if credit.failure == CANCELLED:
+            raise CreditCancelled(f"{credit.name} was cancelled.")
+        if (credit.account, credit.amount) != (wanted.account, wanted.amount):
+            amount = self._client.write_amount(credit.amount, self._unit)
+            raise CreditConflict(
+                f"{credit.name} is already recorded: {amount} to {credit.account.hex()}."
+            )
+        return credit, envelope
+
+    async def _attempt(self, credit: Credit, envelope: bytes, failure: str) -> None:
+        """Completes a payment, or gives it the `failure`, unless another process changes it."""
+        cancels = bool(failure)
         if credit.float_account not in {"", self._float.hex()}:
             raise CreditPending(
                 f"{credit.name} may have been paid by the former float {credit.float_account}.",
@@ -360,7 +451,7 @@ class TopUps:
         elif found := await self._history.find(credit):
             await self._save(found)
         elif cancels:
-            await asyncio.to_thread(self._payments.swap, credit, envelope, failure=CANCELLED)
+            await asyncio.to_thread(self._payments.swap, credit, envelope, failure=failure)
         else:
             await self._pay(credit, envelope)
 
@@ -435,6 +526,11 @@ def account_of(database: Database, customer: str) -> AccountId | None:
 def require_outside_source(source: str) -> None:
     if source == CODE_SOURCE:
         raise InvalidArgument(f"Invalid source: {source}. It is reserved for redemption codes.")
+
+
+def _log_problem(credit: Credit, error: TallystickError) -> None:
+    is_named = error.message.startswith(credit.name)
+    _log.warning("%s", error.message if is_named else f"{credit.name}: {error.message}")
 
 
 def _exhausted(*, is_empty: bool) -> FloatExhausted:

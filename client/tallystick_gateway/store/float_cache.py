@@ -1,0 +1,90 @@
+"""A cache of the transfers that a float has made, and how far it is complete. All methods block.
+
+The progress is stored in `leases`, because a backup must contain it no more than the cache.
+"""
+
+import json
+from collections.abc import Sequence
+from dataclasses import asdict, dataclass
+from typing import Final
+
+from sqlalchemy import Connection, select
+
+from tallystick_gateway.store.database import Database
+from tallystick_gateway.store.schema import FLOAT_TRANSFERS, LEASES
+
+_NEVER: Final = 2**63 - 1
+
+
+@dataclass(frozen=True, slots=True)
+class Progress:
+    """A position in the float's history, up to which the cache is complete.
+
+    Attributes:
+        epoch: The ledger's restore epoch.
+        sequence: The sequence number of the last record that is accounted for.
+        timestamp_ns: Its time.
+        debits: The float's posted debits that are accounted for. No later transfer is among them.
+        is_verified: Whether the search has reached the end of the history in this epoch.
+    """
+
+    epoch: int = 0
+    sequence: int = 0
+    timestamp_ns: int = 0
+    debits: int = 0
+    is_verified: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class CachedTransfer:
+    """A row of the cache. `timestamp_ns` may be that of a later record, up to the progress."""
+
+    reference: str
+    float_account: str
+    account: str
+    amount: str
+    sequence: int
+    timestamp_ns: int
+
+
+class FloatCache:
+    def __init__(self, database: Database, float_account: str) -> None:
+        self._database = database
+        self._account = float_account
+        self._name = f"float {float_account}"
+
+    def progress(self) -> Progress:
+        with self._database.connect() as connection:
+            value = connection.scalar(select(LEASES.c.value).where(LEASES.c.name == self._name))
+        return Progress(**json.loads(value or "{}"))
+
+    def swap(self, connection: Connection, old: Progress, new: Progress) -> bool:
+        """Stores the progress unless another process has changed it. Returns whether it did."""
+        seen, value = json.dumps(asdict(old)), json.dumps(asdict(new))
+        row = {"name": self._name, "value": value, "count": 0, "expires_at": _NEVER}
+        update = LEASES.update().where(LEASES.c.name == self._name, LEASES.c.value == seen)
+        insert = self._database.insert(LEASES).values(row).on_conflict_do_nothing()
+        return bool(
+            connection.execute(update.values(value=value)).rowcount
+            or (old == Progress() and connection.execute(insert).rowcount)
+        )
+
+    def replace(
+        self, connection: Connection, after: int, last: int | None, new: Sequence[CachedTransfer]
+    ) -> None:
+        """Replaces the transfers in a range of sequence numbers. `last` is None for no end."""
+        columns, delete = FLOAT_TRANSFERS.c, FLOAT_TRANSFERS.delete()
+        in_range = columns.sequence.between(after + 1, _NEVER if last is None else last)
+        connection.execute(delete.where(columns.float_account == self._account, in_range))
+        if rows := {each.reference: asdict(each) for each in new}:
+            insert = self._database.insert(FLOAT_TRANSFERS)
+            upsert = insert.on_conflict_do_update(
+                index_elements=["reference"], set_=dict(insert.excluded.items())
+            )
+            connection.execute(upsert, [*rows.values()])
+
+    def find(self, reference: str) -> CachedTransfer | None:
+        query = select(FLOAT_TRANSFERS).where(FLOAT_TRANSFERS.c.reference == reference)
+        with self._database.connect() as connection:
+            row = connection.execute(query).first()
+        return None if row is None else CachedTransfer(*row)
