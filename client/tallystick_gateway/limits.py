@@ -57,6 +57,8 @@ UNPRICED_CACHE_S: Final = 1.0
 
 # Holds that are placed for one call, and likewise holds that the ledger may refuse.
 MAX_ATTEMPTS: Final = 3
+# Only one vendor account can read a conversation's encrypted reasoning. So many are tried.
+MAX_ACCOUNT_ATTEMPTS: Final = 8
 # An upstream comes last for this long after it has failed the calls of this many customers.
 UNHEALTHY_S: Final = 30.0
 UNHEALTHY_CUSTOMERS: Final = 2
@@ -137,6 +139,13 @@ UNCHARGED_LIFE_S: Final = 30 * 86_400
 
 # After a disconnect, the upstream response is read this much longer for its final usage.
 DRAIN_S: Final = 2.0
+# If a cache discount is at stake, it is read for the first time plus what a slow model needs for
+# output of the same value, and for the second time at most.
+MIN_USAGE_WAIT_S: Final = 30.0
+MAX_USAGE_WAIT_S: Final = 300.0
+SLOW_TOKENS_PER_S: Final = 10
+# A PDF is compressed, so only the model's context bounds its tokens.
+MAX_FILE_TOKENS: Final = 1_000_000
 # A count may exceed what the request accounts for by this much: thinking outside the cap, or a
 # system prompt that the server adds. A larger one is garbage, and a longer stream a runaway.
 MAX_OVERRUN_TOKENS: Final = 200_000
@@ -182,6 +191,20 @@ X402_JSON_DIVISOR: Final = 8
 # One caller's requests get this share of the event loop for parsing, after a burst.
 PARSE_SHARE: Final = 0.25
 PARSE_BURST_S: Final = 1.0
+# The share of all callers and providers that have used up their burst, together.
+TOTAL_PARSE_SHARE: Final = 0.5
+# The share for responses while only one API key has called for this long.
+SOLE_CALLER_SHARE: Final = 0.9
+SOLE_CALLER_S: Final = 60.0
+# Smaller reads and shorter steps are not budgeted, so that ordinary streams never wait.
+BULK_BYTES: Final = 2 << 10
+BULK_STEP_S: Final = 0.002
+# The bodies of all refused requests are discarded at this rate, which takes little processor time.
+DISCARDED_BYTES_PER_S: Final = 64 << 20
+# A request or response of this size always gets its memory. `max_calls` bounds their sum.
+SMALL_BUFFER_BYTES: Final = 64 << 10
+# Streams are parsed in slices of this size, so that other calls can run in between.
+STREAM_SLICE_BYTES: Final = 16 << 10
 MAX_CHOICES: Final = 128
 # Inputs of one embeddings or rerank request, as in OpenAI's API.
 MAX_INPUTS: Final = 2_048
@@ -219,6 +242,11 @@ UPSTREAM_CHECK_CACHE_S: Final = 1.0
 # One event of a stream, and one response that is held in memory.
 MAX_EVENT_BYTES: Final = 4 << 20
 MAX_RESPONSE_BYTES: Final = 64 << 20
+# The memory for all servers' model lists, and the models that are read from one list.
+MODEL_LISTS_BYTES: Final = 64 << 20
+MAX_LISTED_MODELS: Final = 2_000
+# Comparisons to match one chunk's tool calls with earlier ones. It allows 600 calls in a chunk.
+MAX_TOOL_CALL_COMPARISONS: Final = 200_000
 # Events before the first token are buffered up to this size.
 MAX_PREAMBLE_BYTES: Final = 1 << 20
 # How much of an upstream's error is read, and how much of its message a client gets.

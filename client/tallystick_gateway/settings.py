@@ -114,7 +114,7 @@ _Price = Annotated[str, BeforeValidator(_price)]
 Name = Annotated[str, AfterValidator(_name)]
 # Settings that belong to one server or to the whole model, and those that belong to one provider.
 _NOT_INHERITED: Final = frozenset({"upstream", "secret_variable", "region", "order", "upstreams"})
-_OF_PROVIDER: Final = frozenset({"provider", "prices", "sold_as"})
+_OF_PROVIDER: Final = frozenset({"provider", "prices", "sold_as", "wait_for_usage"})
 
 
 class Route(Section):
@@ -136,6 +136,8 @@ class Route(Section):
             only with `running_usage`, or for several choices.
         finish_abandoned: Whether to let a call finish after its client has disconnected, and charge
             all of it. For upstreams that bill it anyway.
+        wait_for_usage: Whether to keep reading after a disconnect, so that the call keeps its cache
+            discount. None: only on the gateway's own provider's servers.
         probe_usage: Whether an unreported prompt may be counted by repeating the request with a cap
             of one token.
         cap_field: The name of the cap in chat completions; None to detect it.
@@ -143,6 +145,8 @@ class Route(Section):
         tokenizer: A folder with the model's `tokenizer.json`, or its name on huggingface.co. Holds
             are then sized by tokens instead of bytes.
         image_tokens: The most tokens of one image; 0 for a model that takes no images.
+        file_tokens: The tokens to hold for a request's PDFs; 0 to refuse PDFs. They also need
+            `image_tokens`.
         fields: Further request fields to forward. They must not raise the cost.
         refused_fields: Request fields to refuse, such as one that crashes the server.
         answer_timeout_s: How long to wait for the next event, or for a non-streaming response.
@@ -165,11 +169,13 @@ class Route(Section):
     running_usage: bool = False
     stream_upstream: bool | None = None
     finish_abandoned: bool = False
+    wait_for_usage: bool | None = None
     probe_usage: bool = True
     cap_field: Literal["max_tokens", "max_completion_tokens"] | None = None
     context_length: int | None = Field(default=None, gt=0, le=1_000_000_000)
     tokenizer: str | None = Field(default=None, min_length=1)
     image_tokens: int = Field(default=0, ge=0, le=1_000_000)
+    file_tokens: int = Field(default=100_000, ge=0, le=1_000_000)
     fields: tuple[str, ...] = ()
     refused_fields: tuple[str, ...] = ()
     answer_timeout_s: float = Field(default=300, gt=0, le=86_400)
@@ -357,6 +363,8 @@ class Settings(Section):
         cors_origins: The origins whose web pages may call the gateway; `*` for all.
         max_body_bytes: The largest request.
         max_x402_body_bytes: The largest request without an API key.
+        max_buffered_bytes: A worker's memory for requests and responses. At least 16 times
+            `max_body_bytes` is used.
         max_calls: Concurrent calls; more get 429.
         max_calls_each: The same for one API key, so that no key takes all of them.
         max_abandoned: How many calls one API key may abandon per minute before it gets 429.
@@ -384,6 +392,7 @@ class Settings(Section):
     cors_origins: tuple[str, ...] = ("*",)
     max_body_bytes: int = Field(default=8 << 20, gt=0, le=1 << 30)
     max_x402_body_bytes: int = Field(default=1 << 20, gt=0, le=1 << 30)
+    max_buffered_bytes: int = Field(default=256 << 20, ge=1 << 20)
     max_calls: int = Field(default=1_000, gt=0)
     max_calls_each: int = Field(default=250, gt=0)
     max_abandoned: int = Field(default=10, gt=0, le=1_000_000)

@@ -17,6 +17,7 @@ ROUTE = {
     "max_output": 9,
     "prices": {"input": "0.15", "output": "free"},
     "stream_upstream": False,
+    "wait_for_usage": False,
     "cap_field": "max_tokens",
     "context_length": 7,
     "provider": "lab",
