@@ -80,15 +80,17 @@ class KeyFile:
 
     def encode(self) -> str:
         """Returns the key file's text, including the secret seed."""
-        principal = "" if self.principal is None else f'principal = "{self.principal.hex()}"\n'
-        return (
-            "# Tallystick signing key. Whoever reads this file can sign with it.\n"
-            f'format = "{FORMAT}"\n'
-            f'name = "{_plain(self.name)}"\n'
-            f'public_key = "{self.key.public_key.hex()}"\n'
-            f"{principal}"
-            f'seed = "{self.key.seed.hex()}"\n'
-        )
+        import tomlkit  # noqa: PLC0415 - slow to import, and most programs only read keys
+
+        fields = {
+            "format": FORMAT,
+            "name": _plain(self.name),
+            "public_key": self.key.public_key.hex(),
+            **({} if self.principal is None else {"principal": self.principal.hex()}),
+            "seed": self.key.seed.hex(),
+        }
+        warning = "# Tallystick signing key. Whoever reads this file can sign with it.\n"
+        return warning + tomlkit.dumps(fields)
 
     @classmethod
     def decode(cls, text: str, where: str = "the key file") -> "KeyFile":

@@ -6,6 +6,8 @@ from dataclasses import dataclass
 from ipaddress import ip_address
 from typing import Final
 
+import tomlkit
+
 from tallystick.errors import InvalidArgument
 
 _HOST: Final = (
@@ -110,16 +112,18 @@ def settings(
     """Returns the contents of `node.toml` for one node, in which every port is fixed."""
     ports = ports_of(places)[raft_id]
     everywhere = "[::]" if places[raft_id].peer.startswith("[") else "0.0.0.0"  # noqa: S104
-    lines = [
-        f"raft_id = {raft_id}",
-        f'listen_client = "{everywhere}:{ports.client}"',
-        f'listen_peer = "{everywhere}:{ports.peer}"',
-        f'listen_links = "{everywhere}:{ports.direct}"',
-        f'listen_metrics = "{metrics_host}:{ports.metrics}"',
-    ]
-    for node, place in sorted(places.items()):
-        lines += ["", f"[nodes.{node}]", f'client = "{place.client}"', f'peer = "{place.peer}"']
-    return "\n".join(lines) + "\n"
+    values = {
+        "raft_id": raft_id,
+        "listen_client": f"{everywhere}:{ports.client}",
+        "listen_peer": f"{everywhere}:{ports.peer}",
+        "listen_links": f"{everywhere}:{ports.direct}",
+        "listen_metrics": f"{metrics_host}:{ports.metrics}",
+        "nodes": {
+            str(node): {"client": place.client, "peer": place.peer}
+            for node, place in sorted(places.items())
+        },
+    }
+    return tomlkit.dumps(values)
 
 
 def host_of(address: str) -> str:
