@@ -25,10 +25,12 @@ from tallystick.environment import MACHINE
 from tallystick.keys.keyfile import is_key_file
 from tallystick.profile import find_key, find_profile
 from tallystick.texts.address_book import load_book
+from tallystick.texts.escaping import escape_logs
 from tallystick_bridge import limits
 from tallystick_bridge.settings import Settings
 
 LOG: Final = logging.getLogger("tallystick.bridge")
+escape_logs("tallystick", LOG.name)
 
 
 class Ledger:

@@ -12,9 +12,11 @@ Imports run downwards through this list:
     workers, console_process                   processes
     recovery, replicas                         how they start
     housekeeping, reload, live_status          periodic work
+    watchdog, expiry_scan                      what needs a person
     http/                                      connections, endpoints, and the relay of each call
     setup, joining, administration             adds gateways, providers and customers
     service, routing/, paid_call, x402         chooses an upstream, and holds the money for it
+    mandates                                   moves API keys to renewed mandates
     shared_state, api_keys, providers, store/  the database
     estimates, upstream, tokenizer             model servers, and counts that they did not report
     apis/                                      one module per API: its requests and responses
@@ -22,6 +24,7 @@ Imports run downwards through this list:
     settings, limits, errors, json_codec
 """
 
+from tallystick.texts import escaping as _escaping
 from tallystick_gateway.api_keys import ApiKeys, Restrictions
 from tallystick_gateway.billing.payer import Payer
 from tallystick_gateway.server import Gateway, run
@@ -40,3 +43,5 @@ __all__ = [
     "open_gateway",
     "run",
 ]
+
+_escaping.escape_logs("tallystick", "tallystick.gateway", "tallystick.console")

@@ -14,6 +14,7 @@ from sqlalchemy import select
 
 from tallystick import AccountId, CardId, PrincipalId, Signer, SigningKey
 from tallystick.statements.commission import Totals
+from tallystick.texts.escaping import for_terminal
 from tallystick.texts.settings_files import Section, checked
 from tallystick.texts.text_files import read_json
 from tallystick_gateway import limits
@@ -71,6 +72,8 @@ class ProviderFile(Section):
             if route.image_tokens > limits.MAX_PROVIDER_IMAGE_TOKENS:
                 most = limits.MAX_PROVIDER_IMAGE_TOKENS
                 raise ValueError(f"{model!r} must have at most {most:,} image_tokens")
+            if route.file_tokens > (most := Route.model_fields["file_tokens"].default):
+                raise ValueError(f"{model!r} must have at most {most:,} file_tokens")
             if not route.upstream:
                 raise ValueError(f"{model!r} has no upstream")
         if len({route.upstream for route in routes.values()}) > limits.MAX_PROVIDER_SERVERS:
@@ -92,6 +95,15 @@ class ProviderFile(Section):
         if not isinstance(content, dict):
             raise ConfigurationError(f"{path} is not a provider file.")
         return checked(cls, content, str(path))
+
+    def require_printable(self) -> None:
+        """Refuses control and bidirectional characters. Stored files may still have them."""
+        for model, route in self.routes.items():
+            for text in filter(None, (model, route.model, route.sold_as, route.upstream)):
+                if (shown := for_terminal(text)) != text:
+                    raise ConfigurationError(
+                        f"Invalid name or address: {shown}. Expected only printable characters."
+                    )
 
     def encode(self) -> str:
         return self.model_dump_json(indent=2, exclude_defaults=True) + "\n"
@@ -148,6 +160,7 @@ class Members:
             ConfigurationError: Another provider has the name, or the fee card has changed.
         """
         checked(ProviderFile, json.loads(file.encode()), file.name)  # or no worker could read it
+        file.require_printable()
         with self._database.change() as change:
             for known in (each for each in self.all() if each.file.account == file.account):
                 if known.file.fee_card != file.fee_card:

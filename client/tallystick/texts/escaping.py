@@ -11,6 +11,7 @@ goes through one of these functions:
 All changes are visible, and safe text is left unchanged.
 """
 
+import logging
 import re
 import shlex
 import unicodedata
@@ -56,6 +57,21 @@ def _is_seen(character: str, before: str) -> bool:
     if character in _JOINERS:
         return not before.isascii()  # after ASCII, a joiner would only hide a difference
     return unicodedata.category(character) not in _UNSEEN
+
+
+def escape_logs(*names: str) -> None:
+    """Makes these loggers escape their messages, whichever handlers the program has."""
+    for name in names:
+        logging.getLogger(name).addFilter(_escape_record)
+
+
+def _escape_record(record: logging.LogRecord) -> bool:
+    keep = "\n" if record.args and "\n" in str(record.msg) else ""  # a template for a traceback
+    record.msg, record.args = for_terminal(record.getMessage(), keep), ()
+    if record.exc_info:
+        lines = logging.Formatter().formatException(record.exc_info).split("\n")
+        record.exc_text = "\n".join(f"  {for_terminal(line)}" for line in lines)
+    return True
 
 
 def for_shell(text: str) -> str:

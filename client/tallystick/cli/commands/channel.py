@@ -43,6 +43,7 @@ from tallystick.keys.keyfile import KeyFile, new_key_file, read_key_file, write_
 from tallystick.off_ledger.vouchers import NO_COMMITMENT, Voucher, commitment_to
 from tallystick.profile import KEYS_DIRECTORY
 from tallystick.resources.channels import DEFAULT_CHALLENGE_S, Channel, Redeemed, id_in
+from tallystick.texts.escaping import for_terminal
 from tallystick.texts.hexadecimal import bytes_of
 from tallystick_ledger.config.text_files import decode_text
 from tallystick_ledger.errors import SavedTextError
@@ -174,7 +175,7 @@ def voucher(
         )
         written = opened.written(signed.cumulative, unit)
     if not options.as_json:  # stdout carries only the voucher, so that it can be piped
-        typer.echo(f"This voucher pays {written} in total.", err=True)
+        typer.echo(for_terminal(f"This voucher pays {written} in total."), err=True)
     options.report(_voucher_data(signed), signed.hex())
 
 

@@ -26,6 +26,7 @@ from tallystick.errors import InvalidArgument
 from tallystick.off_ledger.exchange_quotes import MAGIC, ExchangeQuote, make_exchange_quote
 from tallystick.off_ledger.quotes import Quote, make_quote
 from tallystick.texts.amounts import ParsedAmount, parse_amount
+from tallystick.texts.escaping import for_terminal
 from tallystick.texts.hexadecimal import digits_of
 from tallystick_ledger.ids import NO_ID, AccountId, NameId, PrincipalId
 from tallystick_ledger.limits import ID_BYTES
@@ -171,7 +172,7 @@ def _name(opened: Session, kind: NameKind, text: str) -> NameId:
 def _print(quote: str, data: dict[str, object], said: str, *, as_json: bool) -> None:
     """Prints the quote to stdout and its description to stderr."""
     if not as_json:
-        typer.echo(said, err=True)
+        typer.echo(for_terminal(said), err=True)
     Report(data, quote).print(as_json=as_json)
 
 

@@ -25,7 +25,7 @@ from tallystick.errors import AccessDenied, ConfigurationError, ConnectionFailed
 from tallystick.keys.keyfile import Signer, read_key_file
 from tallystick.profile import find_key, find_profile, load_profile
 from tallystick.results import Receipt
-from tallystick.texts.escaping import Exact
+from tallystick.texts.escaping import Exact, for_terminal
 from tallystick_ledger.ids import NO_ID, EnvelopeId, PrincipalId
 
 _REACHABLE_WITHIN_S = 10.0
@@ -196,7 +196,7 @@ def session(
                 client.status(deadline_s=_REACHABLE_WITHIN_S)  # also fetches the ledger's time
             opened = replace(opened, client=client)
             if not as_json:
-                typer.echo(f"Using the key {signer.name}.", err=True)
+                typer.echo(for_terminal(f"Using the key {signer.name}."), err=True)
         try:
             yield opened
         except RecordRefused as error:

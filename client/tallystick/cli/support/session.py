@@ -21,6 +21,7 @@ from tallystick.client import Client
 from tallystick.errors import AccessDenied, ConfigurationError, InvalidArgument, TallystickError
 from tallystick.keys.keyfile import Signer
 from tallystick.texts.amounts import ParsedAmount, format_amount, parse_amount
+from tallystick.texts.escaping import for_terminal
 from tallystick_ledger.ids import AccountId, PrincipalId, UnitId, issuance_account
 from tallystick_ledger.state_rows import AccountRow, ChannelRow, ClaimRow, HoldRow
 
@@ -336,7 +337,7 @@ def _confirm_minor_units(steps: int, unit: UnitId | None, measure: Measure | Non
     if _is_terminal(sys.stdin) and _is_terminal(sys.stdout):
         typer.confirm(f"{meaning}\nContinue with {steps} minor units?", abort=True, err=True)
     else:
-        typer.echo(meaning, err=True)
+        typer.echo(for_terminal(meaning), err=True)
 
 
 def _is_terminal(stream: TextIO) -> bool:
