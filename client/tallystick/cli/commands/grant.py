@@ -4,12 +4,15 @@ usage.
 
 import time
 from collections.abc import Iterator
+from dataclasses import fields
 from decimal import Decimal, InvalidOperation
+from functools import partial
 from typing import Annotated
 
 import typer
 
-from tallystick.building.references import resolve_idempotency_key
+from tallystick.building.draft import build
+from tallystick.building.references import reference_number, resolve_idempotency_key
 from tallystick.cli.support.amounts import AmountCommand
 from tallystick.cli.support.formatting import counted
 from tallystick.cli.support.ids import id_of
@@ -29,10 +32,12 @@ from tallystick.cli.support.session import Session
 from tallystick.errors import InvalidArgument
 from tallystick.keys.keyfile import Signer
 from tallystick.resources.grants import GrantState
+from tallystick.statements._expiries import DAY_NS
 from tallystick.statements.grant_report import Gathered, GrantReport, gather
 from tallystick_ledger.ids import NO_ID, AccountId, GrantId, ListId, PrincipalId, grant_account
 from tallystick_ledger.limits import RATIO_UNITS
-from tallystick_ledger.records import Grant
+from tallystick_ledger.records import ClawBack, Grant
+from tallystick_ledger.state_rows import GrantStatus
 
 grant_app = typer.Typer(
     help="Set aside funds to pay a share of another principal's usage.", no_args_is_help=True
@@ -158,16 +163,50 @@ def claw_back(options: Options, grant: _Grant) -> None:
     Funds needed by open holds stay reserved. Requires the sponsor's or the grantee's key.
     """
     grant_id = GrantId(id_of("grant", grant))
-
-    def owns(opened: Session, signer: Signer) -> bool:
-        states = opened.client.grants(signer.principal, signer=signer)
-        return any(
-            state.terms.grant == grant_id and state.sponsor == signer.principal for state in states
-        )
-
-    with options.session(sends=True, owner=owns) as opened:
+    with options.session(sends=True, owner=partial(_sponsors, grant_id)) as opened:
         receipt = opened.client.grants.claw_back(grant_id)
     options.posted(receipt, f"Ended grant {grant_id.hex()}", grant=grant_id)
+
+
+def _sponsors(grant: GrantId, opened: Session, signer: Signer) -> bool:
+    states = opened.client.grants(signer.principal, signer=signer)
+    return any(each.grant == grant and each.sponsor == signer.principal for each in states)
+
+
+@grant_app.command("renew")
+def renew(
+    options: AmountOptions,
+    grant: _Grant,
+    amount: Annotated[str, typer.Option(help="New total. Default: as before.")] = "",
+    days: Annotated[
+        float | None,
+        typer.Option(min=0.001, max=MAX_DAYS, help="New lifetime. Default: as before."),
+    ] = None,
+) -> None:
+    """Replace a grant with a full one on the same terms, and take back the old one's unspent funds.
+
+    Requires the sponsor's OWNER key.
+    """
+    grant_id = GrantId(id_of("grant", grant))
+    with options.session(sends=True, owner=partial(_sponsors, grant_id)) as opened:
+        old, now_ns = _of_sponsor(opened, None, [grant_id])[0].terms, time.time_ns()
+        if old.status is GrantStatus.CLAWED_BACK:
+            raise InvalidArgument(
+                f"The grant {grant_id.hex()} was ended or renewed.",
+                advice="See `tallystick grant list`, or use `tallystick grant make`.",
+            )
+        total = opened.amount([amount], old.pool_account).steps if amount else old.amount
+        lifetime_ns = int(days * DAY_NS) if days else old.expires_at_ns - old.created_at_ns
+        terms = {x.name: getattr(old, x.name) for x in fields(Grant) if hasattr(old, x.name)}
+        terms |= {"amount": total, "expires_at_ns": now_ns + lifetime_ns}
+        once = reference_number(f"renew {grant_id.hex()}")
+        draft = opened.client.draft()
+        if old.is_live(now_ns):
+            draft.add(ClawBack(grant_id))
+        new = draft.add_creating(build(Grant, **terms, reference=once, unique=True))
+        receipt = opened.client.submit(draft.seal(atomic=True)).require_ok()
+        did = _set_aside(opened, old.pool_account, old.grantee, (total, old.cap))
+    options.signed(receipt, f"{did}: grant {new.hex()}.", grant=new, amount=str(total))
 
 
 @grant_app.command("list")

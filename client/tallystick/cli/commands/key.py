@@ -8,6 +8,7 @@ from typing import Annotated
 
 import typer
 
+from tallystick.cli.commands import key_renewal
 from tallystick.cli.support import keyring
 from tallystick.cli.support.address_book import require_name
 from tallystick.cli.support.formatting import counted, moment
@@ -203,6 +204,9 @@ def add(
         until_ns=until_ns or None,
         key_file=str(path),
     )
+
+
+app.command()(key_renewal.renew)
 
 
 @app.command()

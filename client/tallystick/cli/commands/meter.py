@@ -7,7 +7,7 @@ import typer
 
 from tallystick.building.references import resolve_idempotency_key
 from tallystick.cli.support.amounts import AmountCommand
-from tallystick.cli.support.formatting import counted, span
+from tallystick.cli.support.formatting import counted, moment, span
 from tallystick.cli.support.ids import id_of
 from tallystick.cli.support.options import (
     MAX_DAYS,
@@ -25,6 +25,8 @@ from tallystick.cli.support.session import Session
 from tallystick.errors import InvalidArgument
 from tallystick.keys.keyfile import Signer
 from tallystick.off_ledger.quotes import Quote
+from tallystick.statements._expiries import DAY_NS
+from tallystick.statements._renewals import Terms, renew_mandate
 from tallystick_ledger.ids import NO_ID, CardId, MandateId, NameId
 from tallystick_ledger.records import Mandate
 from tallystick_ledger.results import Cause
@@ -157,6 +159,41 @@ def give(
         cap=str(cap),
         cap_each=str(cap_each),
     )
+
+
+@mandate_app.command("renew")
+def renew(
+    options: AmountOptions,
+    mandate: Annotated[str, typer.Argument(help="Mandate ID, as printed by `mandate list`.")],
+    cap: Annotated[str, typer.Option(help="New total. Default: as before.", metavar="AMOUNT")] = "",
+    days: Annotated[
+        float | None,
+        typer.Option(min=0.001, max=MAX_DAYS, help="New lifetime. Default: as before."),
+    ] = None,
+) -> None:
+    """Replace a mandate with an unused one. Its API keys keep working. Requires an OWNER key."""
+    mandate_id = id_of("mandate", mandate)
+
+    def find(opened: Session, signer: Signer) -> MandateRow | None:
+        (row,) = opened.client.rows.get(MandateRow, [mandate_id], signer=signer)
+        account = row and opened.client.accounts.get(row.payer_account, signer=signer)
+        return row if account and account.owner == signer.principal else None
+
+    with options.session(sends=True, owner=lambda *each: bool(find(*each))) as opened:
+        old = find(opened, opened.client.signer)
+        if old is None or old.ended_at_ns:
+            raise InvalidArgument(
+                f"The mandate {mandate_id.hex()} is not yours, was cancelled or renewed, or "
+                "expired too long ago.",
+                advice="See `tallystick mandate list`, or use `tallystick mandate give`.",
+            )
+        total = opened.amount([cap], old.payer_account).steps if cap else old.cap
+        terms = Terms(old.payer_account, old.payee, total, min(total, old.cap_each), old.card)
+        lifetime_ns = int(days * DAY_NS) if days else old.expires_at_ns - old.created_at_ns
+        new = renew_mandate(opened.client, [old], terms, lifetime_ns, opened.client.signer)
+        written = opened.written_for(total, old.payer_account)
+    summary = f"Renewed for {written}, until {moment(new.receipt.timestamp_ns + lifetime_ns)}."
+    options.signed(new.receipt, summary, [("mandate", new.hex)], mandate=new.hex, cap=str(total))
 
 
 @mandate_app.command("end")

@@ -9,6 +9,7 @@ from tallystick.cli.support.cluster_health import DAY_S, ClusterHealth, Probe, p
 from tallystick.cli.support.formatting import counted, duration
 from tallystick.cli.support.options import Options
 from tallystick.cli.support.output import CommandFailed, Table, age, fields_of
+from tallystick.cli.support.renewals_due import renewals_due
 from tallystick.profile import find_profile
 from tallystick.reading.node_status import NodeStatus
 
@@ -33,19 +34,20 @@ def status(
     """Show the nodes' roles, the quorum, lag, alarms, disks, certificates and the last backup.
 
     The last four require an OPERATE or AUDIT key. Exits with code 5 if no node is reachable, or 1
-    if a node serves a different ledger.
+    if a node serves a different ledger. Also shows what is due for renewal.
     """
     with options.session() as opened:
         client = opened.client
         probes = probe_all(client, with_digest=digest)
         _require_ledger(probes, client.ledger_id)
         proved_voters = None if client.genesis is None else client.node_history.newest.voters
-    health = ClusterHealth(probes, proved_voters)
+        health = ClusterHealth(probes, proved_voters)
+        due = [*renewals_due(opened)] if health.has_quorum else []
     nodes = [_node_data(probe, health) for probe in probes]
     answering = [node for node in nodes if "role" in node]
     leader = next((node["raft_id"] for node in answering if node["role"] == "leader"), None)
     keys = ("raft_id", "address", "role", "term", "commit_index", "next_sequence", "accounts")
-    problems = list(health.problems(max_backup_hours * 3_600))
+    problems = [*health.problems(max_backup_hours * 3_600), *due]
     if check and (reasons := sorted({probe.unchecked for probe in probes} - {""})):
         problems.append(f"Some nodes could not be checked: {'; '.join(reasons)}.")
     data: dict[str, Any] = {

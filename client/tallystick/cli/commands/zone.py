@@ -1,7 +1,9 @@
 """`tallystick zone`: publishes time zone tables for spending limits."""
 
 import json
+import time
 from dataclasses import asdict
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Annotated
 
@@ -11,6 +13,7 @@ from pydantic import BaseModel, ValidationError
 from tallystick.cli.support.formatting import counted, moment
 from tallystick.cli.support.options import JsonOption, Options
 from tallystick.cli.support.output import CommandFailed, Report, Table
+from tallystick.client import Client
 from tallystick.texts.text_files import read_text
 from tallystick.texts.time_zones import database
 from tallystick.texts.timestamps import in_zone, parse_instant
@@ -18,6 +21,7 @@ from tallystick_ledger.config.settings import complaint
 from tallystick_ledger.config.toml_json_parsing import json_error, parse_json
 from tallystick_ledger.errors import SavedTextError
 from tallystick_ledger.ids import TimestampNs
+from tallystick_ledger.state_rows import ZoneRow
 from tallystick_ledger.time_zones import ZoneTable
 
 app = typer.Typer(
@@ -72,15 +76,34 @@ def publish(
 
 
 @app.command()
+def renew(
+    options: Options,
+    name: _Name,
+    years: Annotated[int, typer.Option(min=1, max=30, help="Years to cover after this one.")] = 10,
+) -> None:
+    """Extend a published time zone from this machine's database. Requires an operator key."""
+    from tallystick.texts import zone_tables  # noqa: PLC0415 - loads the database's reader
+
+    year = in_zone(time.time_ns()).year  # whole years, so that all operators sign the same table
+    since, until = (datetime(each, 1, 1, tzinfo=UTC) for each in (year - 1, year + years + 1))
+    table = zone_tables.make(name, since, until)
+    with options.session(sends=True) as opened:
+        row = _published(opened.client, name)
+        if row.table.horizon_ns > table.horizon_ns:
+            raise CommandFailed(
+                f"{name} already lasts until {moment(row.table.horizon_ns)}.",
+                advice="Pass more --years.",
+            )
+        receipt = opened.client.zones.publish(name, row.version + 1, table)
+    summary = f"{name} now lasts until {moment(table.horizon_ns)}."
+    options.signed(receipt, summary, name=name, version=row.version + 1)
+
+
+@app.command()
 def show(options: Options, name: _Name) -> None:
     """Show a published time zone and its UTC offsets."""
     with options.session() as opened:
-        (row,) = opened.client.zones([name])
-    if row is None:
-        raise CommandFailed(
-            f"Time zone {name} not found on the ledger.",
-            advice="An operator must publish it first.",
-        )
+        row = _published(opened.client, name)
     spans = row.table.spans()
     options.report(
         {"name": name, "version": row.version, **asdict(row.table)},
@@ -89,6 +112,16 @@ def show(options: Options, name: _Name) -> None:
             ("from", "offset>"), [(moment(start), _offset(offset)) for start, _, offset in spans]
         ),
     )
+
+
+def _published(client: Client, name: str) -> ZoneRow:
+    (row,) = client.zones([name])
+    if row is None:
+        raise CommandFailed(
+            f"Time zone {name} not found on the ledger.",
+            advice="An operator must publish it first.",
+        )
+    return row
 
 
 class _ZoneFile(BaseModel):

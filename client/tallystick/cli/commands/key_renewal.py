@@ -1,0 +1,122 @@
+"""`tallystick key renew`: replaces a key that expires, because the ledger cannot extend one.
+
+Nodes do not report a key's parent, or the key that it was rotated from. Where either could exist,
+the command asks for it, so that a renewal never lifts a spending limit unnoticed.
+"""
+
+import time
+from contextlib import suppress
+from dataclasses import replace
+from pathlib import Path
+from typing import Annotated, Final
+
+import typer
+
+from tallystick.cli.support import keyring
+from tallystick.cli.support.formatting import span
+from tallystick.cli.support.options import MAX_DAYS, Options
+from tallystick.cli.support.session import Session
+from tallystick.errors import AccessDenied, AlreadyExists, InvalidArgument
+from tallystick.keys.keyfile import existing_or_new, read_key_file, write_key_file
+from tallystick.profile import find_key
+from tallystick.statements._expiries import DAY_NS
+from tallystick_ledger.ids import PublicKey, TimestampNs
+from tallystick_ledger.records import Delegate, Limit, LimitWindow, Record, Scope
+from tallystick_ledger.state_rows import KeyRow, KeyStatus
+
+_NONE: Final = "none"
+_OF_OPERATORS: Final = {"audit": Scope.AUDIT, "register": Scope.REGISTER}
+
+
+def renew(
+    options: Options,
+    name: Annotated[Path, typer.Argument(help="Path of a key file, or NAME for keys/NAME.key.")],
+    days: Annotated[
+        float, typer.Option(min=0.001, max=MAX_DAYS, help="Number of days the new key is valid.")
+    ] = 365,
+    under: Annotated[str, typer.Option(help="Parent of a SPEND key, or `none`.")] = "",
+    limits_of: Annotated[
+        str, typer.Option(help="Key that `limit list` shows for a rotated key's limits, or `none`.")
+    ] = "",
+    scope: Annotated[str, typer.Option(help="For an operator's key: audit or register.")] = "",
+) -> None:
+    """Replace the key in a file with a new one of the same scope and limits, and revoke the old.
+
+    Requires an OWNER key, or an operator's key.
+    """
+    path = find_key(name, options.profile)
+    old, pending = read_key_file(path), path.with_name(f"{path.name}.new")
+    until_ns = TimestampNs(time.time_ns() + int(days * DAY_NS))
+    with options.session(sends=True) as opened:
+        client, public = opened.client, old.key.public_key
+        if old.principal not in {None, client.principal}:
+            raise InvalidArgument(
+                f"{name} is another principal's key.", advice="Pass its owner's key with -k."
+            )
+        # Saved first, so that an interrupted renewal continues with the same key.
+        new = existing_or_new(pending, old.name).key
+        try:
+            kind, records = _terms(opened, public, new.public_key, under, limits_of)
+        except AccessDenied as error:
+            if scope not in _OF_OPERATORS:
+                error.advice = "Pass an OWNER key. An operator passes --scope audit or register."
+                raise
+            kind, records = _OF_OPERATORS[scope], []
+        with suppress(AlreadyExists):
+            added = client.keys.add(new, kind, until_ns=until_ns)
+            if added.missing_signatures:
+                options.signed(added, "", [("afterwards", "run this command again")])
+                return
+        for record in records:
+            client.send(record)
+        pending.replace(path)
+        write_key_file(path, replace(old, key=new, principal=client.principal), replace=True)
+        receipt = client.keys.revoke(public)
+    options.signed(
+        receipt,
+        f"{path} has a new key for {span(days, 'day')}. Restart the programs that use it.",
+        public_key=new.public_key,
+        key_file=str(path),
+    )
+
+
+def _terms(
+    opened: Session, old: PublicKey, new: PublicKey, under: str, limits_of: str
+) -> tuple[Scope, list[Record]]:
+    """Returns the old key's scope, and the records that restrict the new key in the same way."""
+    rows, limits = opened.client.keys(), opened.client.limits()
+    row = next((each for each in rows if each.key == old), None)
+    if row is None or row.status is KeyStatus.REVOKED:
+        raise InvalidArgument(
+            f"The key {old.hex()} is revoked or unknown.", advice="Use `tallystick key add`."
+        )
+    others = [x for x in rows if x.scope is row.scope and x.key not in {old, new}]
+    if row.scope is Scope.SPEND and not under and any(x.status is KeyStatus.ACTIVE for x in others):
+        raise InvalidArgument(
+            "This key may be delegated, and the ledger does not report its parent.",
+            advice=f"Pass --under PARENT, or --under {_NONE}.",
+        )
+    limited = {each.subject for each in limits}
+    if not (limits_of or old in limited) and any(
+        each.key in limited and _may_precede(each, row) for each in others
+    ):
+        raise InvalidArgument(
+            "This key may have the limits of a key that it replaced by rotation.",
+            advice=f"Pass --limits-of KEY as in `tallystick limit list`, or --limits-of {_NONE}.",
+        )
+    source = old if limits_of in {"", _NONE} else keyring.key_named(opened.directory, limits_of)
+    records: list[Record] = []
+    for each in (x for x in limits if x.subject == source):
+        amount = (
+            max(0, each.amount - each.used) if each.window is LimitWindow.TOTAL else each.amount
+        )
+        records.append(Limit(each.target, each.window, new, each.unit, amount, each.zone))
+    if under not in {"", _NONE}:
+        records.append(Delegate(new, keyring.key_named(opened.directory, under)))
+    return row.scope, records
+
+
+def _may_precede(earlier: KeyRow, later: KeyRow) -> bool:
+    """Whether one key can have been rotated to another, which always ends the first."""
+    has_end = bool(earlier.until_ns or earlier.revoked_at)
+    return has_end and earlier.registered_at < later.registered_at
