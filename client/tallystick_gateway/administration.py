@@ -36,6 +36,7 @@ from tallystick_gateway.errors import ConfigurationError, NameTaken
 from tallystick_gateway.json_codec import Json
 from tallystick_gateway.providers import Member, Members, ProviderFile
 from tallystick_gateway.settings import Settings, commission_rate
+from tallystick_gateway.store.key_scan import KnownMandates
 from tallystick_gateway.store.schema import API_KEYS, CUSTOMERS
 
 _READS_AT_ONCE: Final = 20
@@ -123,16 +124,49 @@ class Administration:
         self, name: str, mandates: set[MandateId], customer: PrincipalId, restrictions: Restrictions
     ) -> str:
         """Like `setup.issue_mandated_key`."""
+        payer = await self._mandated(mandates, customer)
+        return await asyncio.to_thread(self._keys.make, name, payer, restrictions)
+
+    async def attach(self, name: str, mandates: set[MandateId], spender: SigningKey | None) -> None:
+        """Gives an API key and its children a new SPEND key, or new mandates to some providers.
+
+        Raises:
+            InvalidArgument: They cannot pay from the key's account, or it pays in the other way.
+        """
+        key = await asyncio.to_thread(self._keys.get, name)
+        old = await asyncio.to_thread(self._keys.payer_of, name)
+        if key.revoked_at or key.parent:
+            raise InvalidArgument(f"The API key {name} is revoked, or is a child key.")
+        if bool(spender) != bool(old.signer) or bool(mandates) == bool(old.signer):
+            option = "--spend-key" if old.signer else "--mandate"
+            raise InvalidArgument(f"The API key {name} needs {option}, and no other option.")
+        if spender:
+            signer = Signer(spender, old.principal, name)
+            if await self._scope_of(signer, signer) is not Scope.SPEND:
+                raise InvalidArgument(f"That is not a valid SPEND key of the customer of {name}.")
+            new = replace(old, signer=signer)
+        else:
+            new = await self._mandated(mandates, old.principal)
+            if new.account != old.account:
+                raise InvalidArgument(f"That mandate is not from the account {key.account}.")
+            merged = tuple((dict(old.mandates) | dict(new.mandates)).items())
+            new = replace(new, mandate=new.mandate or old.mandate, mandates=merged)
+        for mandate in mandates:  # a restore can have lost its successor
+            await asyncio.to_thread(
+                KnownMandates(self._keys.database).note_successor, mandate, mandate
+            )
+        await asyncio.to_thread(self._keys.replace_payer, old, lambda _: new)
+
+    async def _mandated(self, mandates: set[MandateId], customer: PrincipalId) -> Payer:
         joined, rows = await asyncio.to_thread(joined_signers, self._keys), []
         for signer in (self._client.signer, *joined):
             with suppress(AccessDenied):  # that provider has left
-                given = await self._client.mandates(signer=signer)
-                rows += [row for row in given if row.payee == signer.principal]
+                given = await self._client.rows.get(MandateRow, [*mandates], signer=signer)
+                rows += [row for row in given if row and row.payee == signer.principal]
         try:
-            payer = mandated_payer(rows, mandates, customer, joined)
+            return mandated_payer(rows, mandates, customer, joined)
         except LookupError as error:
             raise InvalidArgument(f"Invalid mandates: {error}.") from error
-        return await asyncio.to_thread(self._keys.make, name, payer, restrictions)
 
     async def revoke(self, name: str) -> ApiKey:
         """Revokes an API key, and its SPEND key unless another API key has that too."""

@@ -16,7 +16,7 @@ import json
 import logging
 import re
 import time
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from dataclasses import asdict, dataclass, fields, replace
 from pathlib import Path
@@ -165,10 +165,9 @@ class ApiKeys:
             hash_of(secret),
             payer.account.hex(),
             payer.principal.hex(),
-            mandate="" if payer.mandate is None else payer.mandate.hex(),
-            made_at=int(time.time()),
+            made_at=time.time_ns() // 10**9,
             discount=discount,
-            mandates=tuple((to.hex(), mandate.hex()) for to, mandate in payer.mandates),
+            **_mandates_of(payer),
             **dict(restrictions or Restrictions()),
         )
         with self.database.change() as change:
@@ -239,6 +238,24 @@ class ApiKeys:
             _update(change, name, hash=key.hash, sealed=sealed)
             _update_children(change, key, revoked_at=int(time.time()))
         return secret
+
+    def replace_payer(self, payer: Payer, renew: Callable[[Payer], Payer]) -> None:
+        """Changes the mandates or the SPEND key of a payer's API key, and of its parent and that
+        key's children. Their secrets, logins and calls stay.
+        """
+        columns, of_account = API_KEYS.c, API_KEYS.c.account == payer.account.hex()
+        with self.database.change() as change:
+            family = [x.family for x in self._select(of_account, columns.tag == payer.tag.hex())]
+            for key, old in self.find(
+                of_account, columns.tag.in_(family) | columns.parent.in_(family)
+            ):
+                new = renew(old)
+                seed, public = (
+                    (new.signer.key.seed, new.signer.public_key) if new.signer else (b"", b"")
+                )
+                values = _mandates_of(new) | {"spend_key": public.hex()}
+                sealed = self.database.cipher(change).encrypt(seed, asdict(key) | values)
+                _update(change, key.name, sealed=sealed, **values)
 
     def revoke(self, name: str) -> ApiKey:
         """Revokes an API key and its children. Running calls are allowed to finish.
@@ -386,7 +403,7 @@ class ApiKeys:
         except (KeyError, TypeError) as error:
             raise ConfigurationError(f"{path} is not a valid API key file.") from error
         folder, moved, left = path.with_name(_OLD_DIRECTORY), [], []
-        with self.database.change() as change:
+        with self.database.change(is_bulk=True) as change:
             known = dict(change.connection.execute(select(API_KEYS.c.name, API_KEYS.c.hash)).all())
             hashes = {*known.values()}
             for entry, key in entries:
@@ -413,6 +430,13 @@ class ApiKeys:
 
 def hash_of(secret: str) -> str:
     return hashlib.sha256(secret.encode("utf-8", "surrogatepass")).hexdigest()
+
+
+def _mandates_of(payer: Payer) -> dict[str, Any]:
+    return {
+        "mandate": "" if payer.mandate is None else payer.mandate.hex(),
+        "mandates": tuple((to.hex(), mandate.hex()) for to, mandate in payer.mandates),
+    }
 
 
 def _new_secret() -> str:

@@ -2,7 +2,7 @@
 
 import time
 from collections.abc import Iterable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from tallystick import (
     AccountId,
@@ -62,6 +62,13 @@ class Payer:
             return self.mandate
         return next((each for to, each in self.mandates if to == payee.signer.principal), None)
 
+    def under(self, mandate: MandateId, payee: Payee) -> "Payer":
+        """Returns this payer with another mandate in place of the one to a provider."""
+        if payee.is_own and self.mandate:
+            return replace(self, mandate=mandate)
+        mandates = dict(self.mandates) | {payee.signer.principal: mandate}
+        return replace(self, mandates=tuple(mandates.items()))
+
 
 @dataclass(frozen=True, slots=True)
 class Allowance:
@@ -110,9 +117,12 @@ async def read_allowance(
 
 
 async def read_mandate(client: AsyncClient, payer: Payer, payee: Payee) -> MandateRow | None:
-    rows = await client.mandates(signer=payee.signer, deadline_s=limits.PROBE_DEADLINE_S)
-    mandate = payer.mandate_to(payee)
-    return next((row for row in rows if row.mandate == mandate), None)
+    if (mandate := payer.mandate_to(payee)) is None:
+        return None
+    (row,) = await client.rows.get(
+        MandateRow, [mandate], signer=payee.signer, deadline_s=limits.PROBE_DEADLINE_S
+    )
+    return row
 
 
 async def read_limits(

@@ -15,9 +15,11 @@ from tallystick import (
     LimitWindow,
     MandateId,
     ZoneRow,
+    read_key_file,
 )
 from tallystick.cli.support.amounts import AmountCommand
 from tallystick.cli.support.formatting import counted, moment
+from tallystick.cli.support.ids import id_of
 from tallystick.cli.support.options import AmountArgument, AmountOptions, JsonOption, Options
 from tallystick.cli.support.output import Report, Table
 from tallystick.texts.address_book import load_book
@@ -115,6 +117,23 @@ def rotate(name: _Name, directory: Directory = DIRECTORY, as_json: JsonOption = 
     secret = api_keys.rotate(name)
     text = f"Revoked its {counted(children, 'child key')}. {KEEP_IT}" if children else KEEP_IT
     Report({"name": name, "api_key": secret}, text, [("API key", secret)]).print(as_json=as_json)
+
+
+@app.command()
+def attach(
+    name: _Name,
+    mandate: Annotated[
+        list[str] | None, typer.Option(help="A mandate's ID; one per provider.")
+    ] = None,
+    spend_key: Annotated[Path | None, typer.Option(help="The file of a new SPEND key.")] = None,
+    directory: Directory = DIRECTORY,
+    as_json: JsonOption = False,
+) -> None:
+    """Let an API key and its children pay with a new mandate or SPEND key. The secrets stay."""
+    mandates = {MandateId(id_of("mandate", each)) for each in mandate or ()}
+    spender = read_key_file(spend_key).key if spend_key else None
+    shared.administer(directory, lambda each: each.attach(name, mandates, spender))
+    Report({"name": name}, f"Changed what pays for {name}.").print(as_json=as_json)
 
 
 @app.command()

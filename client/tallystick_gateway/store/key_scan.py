@@ -1,0 +1,77 @@
+"""The queries with which the gateway watches what pays for its API keys. All of them block."""
+
+import json
+from typing import NamedTuple
+
+from sqlalchemy import Text, cast, func, select
+
+from tallystick import MandateId, MandateRow
+from tallystick_gateway.billing.payer import Payee, Payer
+from tallystick_gateway.store.database import Database
+from tallystick_gateway.store.schema import API_KEYS, DOCUMENTS
+
+
+def parent_names(database: Database, after: str, size: int) -> list[str]:
+    """Returns the next names of API keys that are neither revoked nor child keys."""
+    keys = API_KEYS.c
+    # Not `parent == ""`, whose index would be preferred, and sorted for every page.
+    query = select(keys.name).where(keys.name > after, keys.revoked_at == 0, keys.label == "")
+    with database.connect() as connection:
+        return [*connection.scalars(query.order_by(keys.name).limit(size))]
+
+
+class Use(NamedTuple):
+    """When an API key with some mandate was created, and whether all such keys are revoked."""
+
+    since_ns: int
+    is_revoked: bool
+
+
+def mandate_uses(database: Database, payer: Payer, payee: Payee) -> dict[MandateId, Use]:
+    """Returns the mandates to a provider that an account's API keys have."""
+    keys, found = API_KEYS.c, {}
+    mandates, revoked_at = (keys.mandate, cast(keys.mandates, Text)), func.min(keys.revoked_at)
+    query = select(*mandates, func.min(keys.made_at), revoked_at).group_by(*mandates)
+    query = query.where(keys.account == payer.account.hex()).order_by(revoked_at.desc())
+    with database.connect() as connection:
+        for own, others, made_at, revoked in connection.execute(query):
+            other = dict(json.loads(others)).get(payee.signer.principal.hex())
+            if mandate := own if payee.is_own and own else other:
+                found[MandateId(bytes.fromhex(mandate))] = Use(made_at * 10**9, bool(revoked))
+    return found
+
+
+class KnownMandates:
+    """The mandates that API keys have had, which the ledger prunes soon after their end."""
+
+    def __init__(self, database: Database) -> None:
+        self._database = database
+
+    def sync(self, mandate: MandateId, row: MandateRow | None) -> MandateRow | None:
+        """Remembers and returns the ledger's row. Without one, returns the remembered row."""
+        name = f"mandate {mandate.hex()}"
+        stored = self._database.read_document(name)
+        known = MandateRow.decode(bytes.fromhex(stored)) if stored else None
+        if row and not (known and known.ended_at_ns == row.ended_at_ns):
+            self._database.write_document(name, row.encode().hex())
+        return row or known
+
+    def unknown(self, rows: list[MandateRow]) -> list[MandateRow]:
+        """Returns those that no API key is known to have had."""
+        names = {f"mandate {each.mandate.hex()}": each for each in rows}
+        query = select(DOCUMENTS.c.name).where(DOCUMENTS.c.name.in_(names))
+        with self._database.connect() as connection:
+            known = {*connection.scalars(query)}
+        return [row for name, row in names.items() if name not in known]
+
+    def latest(self, mandate: MandateId) -> MandateId:
+        """Follows a mandate's recorded successors."""
+        seen = set()
+        while mandate not in seen:
+            seen.add(mandate)
+            if stored := self._database.read_document(f"successor {mandate.hex()}"):
+                mandate = MandateId(bytes.fromhex(stored))
+        return mandate
+
+    def note_successor(self, mandate: MandateId, successor: MandateId) -> None:
+        self._database.write_document(f"successor {mandate.hex()}", successor.hex())
