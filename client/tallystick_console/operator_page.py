@@ -12,7 +12,12 @@ from tallystick_console.operator_nodes import Nodes, read_gauges, read_nodes
 from tallystick_console.refreshed import Refreshed
 from tallystick_console.web.site import Pages, Visit
 from tallystick_console.web.text import translatable
-from tallystick_gateway.live_status import read_uncharged, read_upstreams, read_workers
+from tallystick_gateway.live_status import (
+    read_problems,
+    read_uncharged,
+    read_upstreams,
+    read_workers,
+)
 from tallystick_gateway.logins import Role
 
 PAGES: Final = Pages[Console]()
@@ -27,6 +32,7 @@ def health(console: Console, visit: Visit) -> Response:
         "operator",
         reading=reading,
         gauges=_gauges(addresses).get().value if addresses else {},
+        problems=read_problems(database) or [],
         upstreams=upstreams,
         workers=read_workers(database),
         uncharged=read_uncharged(database),

@@ -6,12 +6,15 @@ from typing import Annotated
 import typer
 
 from tallystick import InvalidArgument
-from tallystick.cli.support.options import Options
+from tallystick.cli.support.formatting import counted
+from tallystick.cli.support.options import JsonOption, Options
+from tallystick.cli.support.output import Report
 from tallystick.profile import find_profile
 from tallystick.texts.settings_files import Address, Section, checked
 from tallystick_gateway import joining, replicas, setup
 from tallystick_gateway.cli import database, hub, keys, shared
 from tallystick_gateway.cli.shared import DIRECTORY, Directory
+from tallystick_gateway.live_status import read_problems
 from tallystick_gateway.server import LOG_FORMAT
 from tallystick_gateway.server import run as run_gateway
 from tallystick_gateway.settings import FILE_NAME, Console, Name, Settings, commission_rate
@@ -146,6 +149,27 @@ def run(
     changes = given.model_dump(exclude_unset=True, exclude_none=True)
     settings = Settings.load(directory).model_copy(update=changes)
     run_gateway(settings, releases_strangers=release, ready=_print_ready, workers=workers)
+
+
+@app.command()
+def status(
+    directory: Directory = DIRECTORY,
+    check: Annotated[
+        bool, typer.Option("--check", help="Exit with code 1 if something needs a person.")
+    ] = False,
+    as_json: JsonOption = False,
+) -> None:
+    """Show what is due for renewal, stuck top-ups, removed providers and restores."""
+    problems = read_problems(shared.keys_in(directory).database)
+    if problems is None:
+        problems = ["No gateway has reported recently. Start it with `tallystick gateway run`."]
+    summary, facts = (
+        f"Found {counted(len(problems), 'problem')}.",
+        [("problem", x) for x in problems],
+    )
+    Report({"problems": problems}, summary, facts).print(as_json=as_json)
+    if check and problems:
+        raise typer.Exit(1)
 
 
 def _print_ready(url: str) -> None:

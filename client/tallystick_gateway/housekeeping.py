@@ -4,6 +4,7 @@ commission, and publishing rate cards for long price lists.
 
 import asyncio
 import logging
+import time
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
@@ -15,16 +16,23 @@ from tallystick import (
     CardId,
     ConnectionFailed,
     NoLeader,
+    ProtocolError,
     TallystickError,
 )
-from tallystick_gateway import limits
-from tallystick_gateway.billing.commission import Collection, collect
+from tallystick.statements._restores import restore_since
+from tallystick.statements.commission import Position, Totals, advance
+from tallystick_gateway import background, limits
+from tallystick_gateway.billing.commission import collect
+from tallystick_gateway.billing.commission_progress import Progress
 from tallystick_gateway.errors import DatabaseUnavailable, NotFound, log_bug
-from tallystick_gateway.providers import Members
+from tallystick_gateway.live_status import write_removal
+from tallystick_gateway.providers import Member, Members
 from tallystick_gateway.routing.catalog import Provider
 from tallystick_gateway.service import Service
+from tallystick_gateway.watchdog import Watchdog
 
 _LOG: Final = logging.getLogger("tallystick.gateway")
+_STEP_PAGES: Final = 10  # of history, after which the progress is stored
 
 
 class Housekeeping:
@@ -35,7 +43,8 @@ class Housekeeping:
         self._state = service.state
         self._collects = collects
         self._publishes = publishes
-        self._latest: dict[AccountId, Collection] = {}
+        self._collecting: set[AccountId] = set()
+        self._watchdog = Watchdog(service) if collects else None
         self._problems: dict[tuple[str, object], str] = {}
 
     async def start(self) -> None:
@@ -47,7 +56,11 @@ class Housekeeping:
         jobs = [(self._check_key, limits.PROVIDER_CHECK_S), (self._cards, limits.CARD_CHECK_S)]
         if self._collects:
             jobs.append((self._collect, limits.COMMISSION_EVERY_S))
-        await asyncio.gather(*(self._repeat(job, every_s) for job, every_s in jobs))
+        async with asyncio.TaskGroup() as tasks:
+            for job, every_s in jobs:
+                tasks.create_task(self._repeat(job, every_s))
+            if self._watchdog is not None:
+                tasks.create_task(background.supervise(self._watchdog.run))
 
     async def _repeat(self, job: Callable[[Provider], Awaitable[None]], every_s: float) -> None:
         """Runs a job for each provider in a task of its own, so that none delays the others."""
@@ -97,6 +110,8 @@ class Housekeeping:
                 members = Members(self._state.keys.database)
                 await self._state.run(partial(members.remove, provider.name, member.file))
                 _LOG.warning("The provider %s is removed: it %s.", provider.name, reason)
+                database = self._state.keys.database
+                await self._state.run(partial(write_removal, database, provider.name, reason))
 
     async def _read_account(self, provider: Provider) -> None:
         row = await self._client.accounts.get(provider.payee.account, signer=provider.payee.signer)
@@ -106,28 +121,86 @@ class Housekeeping:
         member, service, account = provider.member, self._service, provider.payee.account
         fee_card = member and member.file.fee_card_id
         card = fee_card and await self._client.cards.read(fee_card)
-        if provider.payee.has_left and account in self._latest:  # nothing can be collected any more
-            del self._latest[account]
+        if provider.payee.has_left and account in self._collecting:
+            self._collecting.remove(account)  # nothing can be collected any more
             service.metrics.arrears.labels(provider.name).set(0)
-        if not (member and card) or provider.payee.has_left:
+        if not (member and card):
             return
-        totals = (self._latest.get(account) or member).totals
+        totals = await self._catch_up(provider, member, card.row.card)
+        if provider.payee.has_left:
+            return
         own = service.catalog.own.payee.account
         result = await collect(self._client, own, provider.payee, card, totals)
         if result is None:
             return
-        self._latest[account] = result
+        if result.amount:
+            totals = await self._catch_up(provider, member, card.row.card)
+        self._collecting.add(account)
         service.metrics.arrears.labels(provider.name).set(result.arrears)
         problem = result.reason and f"the commission is in arrears, because {result.reason}."
         self._report(provider, "arrears", problem)
         record = partial(
             Members(self._state.keys.database).record,
             member.file.account,
-            result.totals,
+            totals,
             result.arrears,
             is_suspended=result.arrears > service.read_amount(service.settings.max_arrears),
         )
         await self._state.run(record)
+
+    async def _catch_up(self, provider: Provider, member: Member, fee_card: CardId) -> Totals:
+        """Returns a provider's current totals, and stores the progress after each step."""
+        database, name = self._state.keys.database, f"commission {member.file.account}"
+        stored = await self._state.run(partial(database.read_document, name))
+        if provider.payee.has_left and not stored:
+            return member.totals
+        progress = Progress.decode(stored) if stored else Progress(Position(member.totals))
+        is_current = False
+        while not is_current:
+            position, is_current = await self._step(provider, fee_card, progress.position)
+            # Asked after the step, so that nothing is charged for a mix of two histories.
+            if restore := await restore_since(self._client, progress.epoch):
+                old, progress, is_current = (
+                    progress.position.totals,
+                    progress.rewound(restore),
+                    False,
+                )
+                if old != progress.position.totals:
+                    _LOG.warning(
+                        "The ledger was restored, so the totals of %s are recomputed. They were "
+                        "%s routed and %s collected.",
+                        provider.name,
+                        *map(self._service.format_amount, (old.routed, old.collected)),
+                    )
+                    record = partial(Members(database).record, is_suspended=False)
+                    await self._state.run(
+                        partial(record, member.file.account, progress.position.totals, 0)
+                    )
+            elif position == progress.position:
+                continue
+            else:
+                progress = progress.at(position)
+            await self._state.run(partial(database.write_document, name, progress.encode()))
+        return progress.position.totals
+
+    async def _step(
+        self, provider: Provider, fee_card: CardId, at: Position
+    ) -> tuple[Position, bool]:
+        payee, is_current = provider.payee, provider.payee.has_left
+        for _ in range(0 if is_current else _STEP_PAGES):
+            started_at = time.monotonic()
+            try:
+                at, is_current = await advance(
+                    self._client, payee.account, fee_card, at, payee.signer
+                )
+            except ProtocolError:
+                if not at.page_token:
+                    raise
+                at = Position(at.totals, at.sequence)  # an upgrade or a restore outdated the token
+            if is_current:
+                break
+            await asyncio.sleep(time.monotonic() - started_at)  # calls get half of the time
+        return at, is_current
 
     async def _cards(self, provider: Provider) -> None:
         quotes, database = provider.quotes, self._state.keys.database

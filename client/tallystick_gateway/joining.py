@@ -21,6 +21,7 @@ from tallystick import (
     InvalidArgument,
     KeyRefused,
     LimitOf,
+    MandateId,
     NameKind,
     Price,
     PrincipalId,
@@ -30,13 +31,16 @@ from tallystick import (
 )
 from tallystick.environment import MACHINE
 from tallystick.resources.price_lists import NO_CARD
+from tallystick.statements._renewals import Terms, renew_mandate
 from tallystick.statements.commission import FEE_METER, FEE_MODEL, fee_rate
 from tallystick.texts.settings_files import checked
 from tallystick_gateway import limits
+from tallystick_gateway.billing.commission import fee_mandates
 from tallystick_gateway.providers import ProviderFile
 from tallystick_gateway.settings import FREE, Route, commission_rate
 
 _MANDATE_S: Final = 399 * 86_400  # the ledger allows 400 days
+_MAX_COMMISSION: Final = "1000"
 _NOTICE_S: Final = 70  # the ledger requires 60 s
 
 
@@ -65,7 +69,7 @@ def join_hub(
     owner: Signer,
     region: str | None = None,
     upstream_secret: str = "",
-    max_commission: str = "1000",
+    max_commission: str = _MAX_COMMISSION,
     daily_refunds: str = "10",
     shares_price_key: bool = False,
 ) -> ProviderFile:
@@ -109,6 +113,7 @@ def join_hub(
         },
     }
     file = checked(ProviderFile, content, "The options")
+    file.require_printable()
     lines = register_prices(client, routes, unit, owner)
     if shares_price_key:
         client.keys.add(price, Scope.PRICE, signer=owner)
@@ -122,6 +127,29 @@ def join_hub(
             account, hub, cap, expires_in_s=_MANDATE_S, card=fee_card, signer=owner
         )
     return file.model_copy(update={"account": account.hex()})
+
+
+def renew_commission(
+    client: Client, file: ProviderFile, *, owner: Signer, cap: str | None = None
+) -> tuple[MandateId, int]:
+    """Replaces the mandate for a hub's commission. Returns the new one, and its cap in minor units.
+
+    `cap` is in the unit. It defaults to the last mandate's, until the ledger has pruned that.
+    """
+    account = client.accounts.get(file.account_id, signer=owner)
+    if account is None or account.owner != owner.principal:
+        raise InvalidArgument(f"The signing key does not belong to the provider {file.name}.")
+    card = client.cards.read(file.fee_card_id, signer=owner) if file.fee_card_id else None
+    if card is None:
+        raise InvalidArgument(f"{file.name} pays no commission, so there is nothing to renew.")
+    old = fee_mandates(client.mandates(signer=owner), account.account, card.row.card)
+    if old and not cap:
+        amount = max(old, key=lambda each: each.created_at_ns).cap
+    else:
+        unit = client.write_amount(0, account.unit).partition(" ")[2]
+        amount = client.read_amount(f"{(cap or _MAX_COMMISSION).removesuffix(unit)} {unit}")
+    terms = Terms(account.account, card.row.owner, amount, amount, card.row.card)
+    return renew_mandate(client, old, terms, _MANDATE_S * 10**9, owner).id, amount
 
 
 def leave_hub(client: Client, file: ProviderFile, *, owner: Signer) -> int:

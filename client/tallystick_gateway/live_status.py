@@ -35,6 +35,10 @@ _OFFERS: Final = "status offers"
 _SERVERS: Final = "status servers"
 _WORKER: Final = "status worker "
 _UNCHARGED: Final = "status uncharged "
+_REMOVED: Final = "status removed "
+_PROBLEMS: Final = "status problems"
+_REMOVAL_LIFE_S: Final = 86_400  # long enough for somebody to see the alert
+_PROBLEMS_LIFE_S: Final = 120  # four rounds of checks
 
 
 @dataclass(frozen=True, slots=True)
@@ -127,6 +131,26 @@ def read_uncharged(database: Database) -> list[Uncharged]:
     """Returns the most recent uncharged calls, newest first."""
     found = [Uncharged(*each) for _, each in _read(database, _UNCHARGED)]
     return sorted(found, key=lambda each: -each.time)
+
+
+def read_problems(database: Database) -> list[str] | None:
+    """Returns what needs a person, in English, or None if no gateway has checked recently."""
+    reports = [each for _, each in _read(database, _PROBLEMS)]
+    return [*dict.fromkeys(x for each in reports for x in each)] if reports else None
+
+
+def write_problems(database: Database, problems: list[str]) -> None:
+    replica = hash_of(f"{socket.gethostname()} {database.directory.resolve()}")
+    _write(database, {f"{_PROBLEMS} {replica}": problems}, _PROBLEMS_LIFE_S)
+
+
+def read_removals(database: Database) -> dict[str, str]:
+    """Returns why the hub has recently removed providers, by their names."""
+    return dict(each for _, each in _read(database, _REMOVED))
+
+
+def write_removal(database: Database, name: str, reason: str) -> None:
+    _write(database, {_REMOVED + name: (name, reason)}, _REMOVAL_LIFE_S)
 
 
 def _read(database: Database, prefix: str) -> list[tuple[int, Any]]:

@@ -41,6 +41,15 @@ class Metrics:
         self.arrears = self._gauge("arrears", "Uncollected commission, in minor units", "provider")
         self._suspended = self._gauge("suspended", "1 while arrears stop routing", "provider")
         self._unhealthy = self._gauge("unhealthy", "1 while an upstream is unhealthy", "provider")
+        self.renewals_due = self._gauge("renewals_due", "Things that are due for renewal", "kind")
+        self.seconds_left = self._gauge("expiry_seconds_left", "Until the first expiry", "kind")
+        self.amount_left = self._gauge("amount_left_ratio", "The smallest share left", "kind")
+        self.checks_failing = self._gauge("checks_failing", "Periodic checks whose last run failed")
+        self.top_ups_pending = self._gauge("top_ups_pending", "Payments that await their credit")
+        self.top_up_wait = self._gauge("top_up_wait_seconds", "Age of the oldest pending payment")
+        self.top_ups_failed = self._gauge("top_ups_failed", "Payments that need a person")
+        self.providers_removed = self._gauge("providers_removed", "By the hub, in the last day")
+        self.restored_at = self._gauge("restore_timestamp_seconds", "The last restore decision")
         self.hold = Histogram(
             "tallystick_gateway_hold_seconds", "From a request to its hold", registry=self.registry
         )

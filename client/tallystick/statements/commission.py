@@ -6,12 +6,14 @@ of the account's captures, less refunds of them, and so is rounded once. The hub
 and the provider that checks it both use this module.
 """
 
+import asyncio
 from contextlib import aclosing
 from dataclasses import dataclass, replace
 from typing import Final
 
 from tallystick import limits
 from tallystick.async_client import AsyncClient
+from tallystick.errors import ConnectionFailed
 from tallystick.keys.keyfile import Signer
 from tallystick.reading.history import HistoryFilter, HistoryRecord, Outcome
 from tallystick.reading.price_comparison import ListedCard
@@ -24,6 +26,14 @@ FEE_METER: Final = "amount_routed"
 MILLION: Final = 1_000_000
 KINDS: Final = (Kind.CAPTURE, Kind.METER, Kind.REFUND, Kind.REPRICE, Kind.DISPUTE_ANSWER)
 _RETURNS: Final = (Cause.REFUND, Cause.DISPUTE, Cause.REPRICE)
+# Each correction costs a read of the record that it cites, so a step has only so many.
+_MAX_LOOKUPS: Final = 20
+_LOOKUP_DEADLINE_S: Final = 30.0
+
+
+def rounded(millionths: int) -> int:
+    """Returns the commission in minor units, given a provider's routed total times its rate."""
+    return (millionths + MILLION // 2) // MILLION
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,7 +54,7 @@ class Totals:
         """Returns the uncollected commission at a rate in millionths. Refunds can make it
         negative.
         """
-        return (self.routed * rate + MILLION // 2) // MILLION - self.collected
+        return rounded(self.routed * rate) - self.collected
 
     def after(
         self, entry: HistoryRecord, account: AccountId, fee_card: CardId, *, cites_capture: bool
@@ -65,6 +75,23 @@ class Totals:
             if isinstance(record, Meter) and record.payer_account == account:
                 collected += record.amount
         return replace(self, routed=routed, collected=collected, until_ns=entry.timestamp_ns)
+
+
+@dataclass(frozen=True, slots=True)
+class Position:
+    """How far an account's history has been added up.
+
+    Attributes:
+        totals: The totals so far.
+        sequence: The last record in the totals; 0 if unknown.
+        since_ns: The start of the current or next search; 0 to start after the totals.
+        page_token: Where that search continues, in hexadecimal.
+    """
+
+    totals: Totals = Totals()
+    sequence: int = 0
+    since_ns: int = 0
+    page_token: str = ""
 
 
 def cited_by(entry: HistoryRecord) -> int:
@@ -88,17 +115,44 @@ async def follow(
     """Returns the totals with all records since `totals.until_ns`. `signer` is a key of the
     account's owner.
     """
-    wanted = HistoryFilter(KINDS, Outcome.EXECUTED, since_ns=totals.until_ns + 1)
-    size = limits.MAX_PAGE_RECORDS
-    entries = client.history(
-        account, wanted=wanted, oldest_first=True, page_size=size, signer=signer
+    position, is_current = Position(totals), False
+    while not is_current:
+        position, is_current = await advance(client, account, fee_card, position, signer)
+    return position.totals
+
+
+async def advance(
+    client: AsyncClient, account: AccountId, fee_card: CardId, start: Position, signer: Signer
+) -> tuple[Position, bool]:
+    """Adds at most one page of history. Returns the new position, and whether it is the end."""
+    totals, sequence, lookups = start.totals, start.sequence, 0
+    since_ns = start.since_ns or totals.until_ns + 1
+    log_time_ns = (await client.status(linearizable=True)).log_time_ns
+    page = await client.history.page(
+        account,
+        wanted=HistoryFilter(KINDS, Outcome.EXECUTED, since_ns=since_ns),
+        oldest_first=True,
+        page_size=limits.MAX_PAGE_RECORDS,
+        page_token=bytes.fromhex(start.page_token),
+        signer=signer,
     )
-    async with aclosing(entries):
-        async for entry in entries:
-            cites_capture = False
-            if cited := cited_by(entry):  # the watch cannot block: `entry` follows that record
-                watch = client.history.watch(account, from_sequence=cited, signer=signer)
-                async with aclosing(watch):
-                    cites_capture = (await anext(watch)).kind is Kind.CAPTURE
-            totals = totals.after(entry, account, fee_card, cites_capture=cites_capture)
-    return totals
+    for entry in page.records:
+        cited = cited_by(entry)
+        if (lookups := lookups + bool(cited)) > _MAX_LOOKUPS:
+            return Position(totals, sequence), False
+        cites_capture = bool(cited) and await _is_capture(client, account, cited, signer)
+        totals = totals.after(entry, account, fee_card, cites_capture=cites_capture)
+        sequence = entry.sequence
+    if page.page_token:
+        return Position(totals, sequence, since_ns, page.page_token.hex()), False
+    # Records of other kinds are not searched again.
+    return Position(totals, sequence, max(log_time_ns, totals.until_ns + 1)), True
+
+
+async def _is_capture(client: AsyncClient, account: AccountId, cited: int, signer: Signer) -> bool:
+    watch = client.history.watch(account, from_sequence=cited, signer=signer)
+    try:
+        async with aclosing(watch), asyncio.timeout(_LOOKUP_DEADLINE_S):
+            return (await anext(watch)).kind is Kind.CAPTURE
+    except TimeoutError:  # for example, a restore has just lost it
+        raise ConnectionFailed(f"No node returned record {cited} in time.") from None

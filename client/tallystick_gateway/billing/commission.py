@@ -12,13 +12,16 @@ from typing import Final
 from tallystick import (
     AccountId,
     AsyncClient,
+    CardId,
     ListedCard,
+    MandateRefused,
+    MandateRow,
     NameId,
     RecordRefused,
     ReferenceUsed,
     ServedUsage,
 )
-from tallystick.statements.commission import MILLION, Totals, fee_rate, follow
+from tallystick.statements.commission import MILLION, Totals, fee_rate
 from tallystick_gateway import limits
 from tallystick_gateway.billing.payer import Payee
 
@@ -30,9 +33,13 @@ _MAX_QUANTITY: Final = 1 << 62
 class Collection:
     """The result of one collection. `arrears` is what was due and could not be collected."""
 
-    totals: Totals
+    amount: int = 0
     arrears: int = 0
     reason: str = ""
+
+
+def fee_mandates(rows: list[MandateRow], account: AccountId, fee_card: CardId) -> list[MandateRow]:
+    return [row for row in rows if (row.payer_account, row.card) == (account, fee_card)]
 
 
 async def collect(
@@ -40,23 +47,19 @@ async def collect(
 ) -> Collection | None:
     """Charges a provider what is due, or as much of it as its balance and mandate allow.
 
-    `client` signs with the hub's METER key. Returns None if another replica has just collected.
+    `client` signs with the hub's METER key. `totals` must be current. Returns None if another
+    replica has just collected, or the mandate has just changed.
 
     Raises:
         TallystickError: The ledger does not answer, or the provider has revoked its key.
     """
     rate, fee_card, now_ns = fee_rate(card) or 0, card.row.card, time.time_ns()
-    totals = await follow(client, payee.account, fee_card, totals, payee.signer)
     due = totals.due(rate)
     if due <= 0 or not card.row.effective_from_ns + limits.CLOCK_MARGIN_S * 1e9 < now_ns:
-        return Collection(totals)
+        return Collection()
+    rows = fee_mandates(await client.mandates(signer=payee.signer), payee.account, fee_card)
     room, mandate = max(
-        (
-            (min(row.cap - row.used, row.cap_each), row.mandate)
-            for row in await client.mandates(signer=payee.signer)
-            if (row.payer_account, row.card) == (payee.account, fee_card)
-            and not row.is_over(now_ns)
-        ),
+        ((min(x.cap - x.used, x.cap_each), x.mandate) for x in rows if not x.is_over(now_ns)),
         default=(0, None),
     )
     account = await client.accounts.get(payee.account, signer=payee.signer)
@@ -80,9 +83,8 @@ async def collect(
                 mandate=mandate,
                 idempotency_key=f"commission {payee.account.hex()} after {totals.collected}",
             )
-        except ReferenceUsed:
+        except (ReferenceUsed, MandateRefused):
             return None
         except RecordRefused as error:
             amount, reason = 0, f"the ledger refused it with {error.code}"
-        totals = await follow(client, payee.account, fee_card, totals, payee.signer)
-    return Collection(totals, due - amount, reason if due > amount else "")
+    return Collection(amount, due - amount, reason if due > amount else "")

@@ -20,6 +20,18 @@ from tallystick_gateway.settings import Settings
 
 app = typer.Typer()
 _File = Annotated[Path, typer.Argument(help="The provider file that `gateway join` wrote.")]
+_SharePriceKey = Annotated[
+    bool,
+    typer.Option("--share-price-key", help="Let the hub sign your prices, instead of a rate card."),
+]
+_WaitForUsage = Annotated[
+    bool,
+    typer.Option(
+        "--wait-for-usage",
+        help="Keep generating after a client disconnects, so that the call keeps its cache "
+        "discount. Some output may be unpaid.",
+    ),
+]
 
 
 @app.command()
@@ -115,18 +127,16 @@ def join(
     daily_refunds: Annotated[
         str, typer.Option(help="The most that the hub can refund in a day, in the unit.")
     ] = "10",
-    share_price_key: Annotated[
-        bool,
-        typer.Option(
-            "--share-price-key", help="Let the hub sign your prices, instead of a rate card."
-        ),
-    ] = False,
+    share_price_key: _SharePriceKey = False,
+    wait_for_usage: _WaitForUsage = False,
     out: Annotated[
         Path | None, typer.Option(help="File for the hub. Default: NAME.provider.json")
     ] = None,
 ) -> None:
     """Join a hub as a provider, and write the file for it. Requires your OWNER key (-k)."""
     routes = shared.routes_of(upstream, model, price, price_list, unit, max_output)
+    if wait_for_usage:
+        routes = {x: each.model_copy(update={"wait_for_usage": True}) for x, each in routes.items()}
     secret = (
         next(iter(routes.values())).model_copy(update={"secret_variable": secret_variable}).secret
     )
@@ -160,6 +170,28 @@ def join(
         "which is valid for all of your accounts."
         + (" Your prices take effect in 70 seconds." if is_published else ""),
         [("account", account)],
+    )
+
+
+@app.command()
+def renew(
+    options: Options,
+    file: _File,
+    max_commission: Annotated[
+        str, typer.Option(help="The new cap, in the unit. Default: the current one, or 1000.")
+    ] = "",
+) -> None:
+    """Renew the mandate for a hub's commission. Requires the provider's OWNER key (-k)."""
+    joined = ProviderFile.load(file)
+    with options.session(sends=True) as opened:
+        client = opened.client
+        mandate, cap = joining.renew_commission(
+            client, joined, owner=client.signer, cap=max_commission
+        )
+        written = opened.written_for(cap, joined.account_id)
+    options.report(
+        {"name": joined.name, "mandate": mandate.hex(), "cap": str(cap)},
+        f"The hub may collect up to {written} from {joined.name} in the next 399 days.",
     )
 
 

@@ -1,0 +1,39 @@
+"""How far the hub has added up a provider's history, in a form that survives a ledger restore."""
+
+from dataclasses import astuple, dataclass, field, replace
+from typing import Any, Final, Self
+
+from tallystick.statements._expiries import DAY_NS
+from tallystick.statements._restores import Restore
+from tallystick.statements.commission import Position, Totals
+
+# After a restore from an older backup than this, the totals are recomputed from the start.
+_KEPT_DAYS: Final = 40
+
+
+@dataclass(frozen=True, slots=True)
+class Progress:
+    """A position in the history of one restore epoch, with the last one of each earlier day."""
+
+    position: Position = field(default_factory=Position)
+    epoch: int = 0
+    earlier: tuple[Position, ...] = ()
+
+    def at(self, position: Position) -> Self:
+        is_new_day = position.totals.until_ns // DAY_NS > self.position.totals.until_ns // DAY_NS
+        earlier = (*self.earlier, self.position) if is_new_day else self.earlier
+        return replace(self, position=position, earlier=earlier[-_KEPT_DAYS:])
+
+    def rewound(self, restore: Restore) -> "Progress":
+        """Returns the latest progress that includes no lost record."""
+        known = (*self.earlier, self.position)
+        *earlier, last = Position(), *(x for x in known if 0 < x.sequence <= restore.last_sequence)
+        return Progress(Position(last.totals, last.sequence), restore.epoch, tuple(earlier))
+
+    def encode(self) -> object:
+        return {"epoch": self.epoch, "positions": [*map(astuple, (*self.earlier, self.position))]}
+
+    @classmethod
+    def decode(cls, stored: dict[str, Any]) -> Self:
+        *earlier, last = (Position(Totals(*totals), *rest) for totals, *rest in stored["positions"])
+        return cls(last, stored["epoch"], tuple(earlier))
