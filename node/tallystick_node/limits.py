@@ -186,6 +186,8 @@ SEALED_AT_ONCE_BYTES: Final = 1 * _MIB
 SEALED_ROWS_BYTES: Final = 128 * _MIB
 # The unit of decompression, also part of the format. Larger chunks compress no better.
 SEGMENT_CHUNK_BYTES: Final = 256 * _KIB
+# Decompressed chunks kept in memory: usually 8 MiB, and 40 MiB with the largest blocks.
+CACHED_CHUNKS: Final = 32
 # The scrubber's default rate, which covers 180 GB of log a day, and its pause after each pass.
 SCRUB_BYTES_PER_S: Final = 2 * _MIB
 SCRUB_PAUSE_S: Final = 3600.0

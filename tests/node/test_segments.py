@@ -1,6 +1,7 @@
 """Segment files round-trip, are identical on all nodes, and detect any damaged byte."""
 
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 from tests.node.store_tools import entry
@@ -92,3 +93,17 @@ def test_a_file_under_another_name_is_refused(segment: Segment) -> None:
         path.write_bytes(segment.path.read_bytes())
         with pytest.raises(DamagedLogError):
             Segment.open(path)
+
+
+def test_reading_entries_one_by_one_decompresses_each_chunk_once(segment, monkeypatch) -> None:
+    monkeypatch.setattr(segment, "_read", read := Mock(wraps=segment._read))
+    assert [segment.entries(each.index, each.index + 1)[0] for each in ENTRIES] == ENTRIES
+    assert read.call_count == len(segment.table.chunks)
+
+
+def test_scrub_finds_damage_in_a_cached_chunk(segment: Segment) -> None:
+    assert segment.entries(8, 1000) == ENTRIES
+    segment.path.write_bytes(b"")
+    with pytest.raises(DamagedLogError):
+        segment.verify()
+    assert segment.salvage() == {}

@@ -26,11 +26,11 @@ uses.
 import hashlib
 import os
 import struct
-import zlib
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import lru_cache
 from itertools import accumulate, pairwise
 from pathlib import Path
 from typing import Final, Self
@@ -38,13 +38,18 @@ from typing import Final, Self
 from tallystick_ledger.limits import BLOCK_HEADER_BYTES, MAX_BLOCK_BODY_BYTES
 from tallystick_node.directory_sync import private, sync_directory
 from tallystick_node.errors import DamagedLogError
-from tallystick_node.limits import CHECKPOINT_SYNC_BYTES, READ_CHUNK_BYTES, SEGMENT_CHUNK_BYTES
+from tallystick_node.limits import (
+    CACHED_CHUNKS,
+    CHECKPOINT_SYNC_BYTES,
+    READ_CHUNK_BYTES,
+    SEGMENT_CHUNK_BYTES,
+)
 from tallystick_node.storage.row_encoding import LogEntry
 
-try:  # isal compresses six times faster than zlib, but has no wheels for rare CPUs
-    from isal.isal_zlib import compress
+try:  # isal is several times faster than zlib, but has no wheels for rare CPUs
+    from isal import isal_zlib as zlib
 except ImportError:
-    from zlib import compress
+    import zlib  # type: ignore[no-redef]
 
 NO_SEGMENT: Final = bytes(32)
 """The predecessor hash of the first segment."""
@@ -64,6 +69,8 @@ _MAX_CHUNK_BYTES: Final = SEGMENT_CHUNK_BYTES + BLOCK_HEADER_BYTES + MAX_BLOCK_B
 
 Runs = tuple[tuple[int, int], ...]
 """The (first index, term) of each run of entries with the same term."""
+Chunk = tuple[bytes, list[int]]
+"""A verified, decompressed chunk, and the offsets between which its payloads lie."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -194,9 +201,7 @@ class Segment:
         for at in range(bisect_right(self._starts, low) - 1, len(self._starts)):
             if self._starts[at] >= high:
                 break
-            for entry in self._entries_of(at):
-                if not low <= entry.index < high:
-                    continue
+            for entry in self._entries_of(at, _cached_chunk(self, at), low, high):
                 size += len(entry.payload)
                 if found and size > max_bytes:
                     return found
@@ -208,7 +213,8 @@ class Segment:
         found: dict[int, bytes] = {}
         for at in range(len(self._starts)):
             with suppress(DamagedLogError):
-                found |= {entry.index: entry.payload for entry in self._entries_of(at)}
+                entries = self._entries_of(at, self.chunk(at), self.first, self.last + 1)
+                found |= {entry.index: entry.payload for entry in entries}
         return found
 
     def verify(self) -> None:
@@ -223,16 +229,19 @@ class Segment:
         end = self._starts[at + 1] if at + 1 < len(self._starts) else self.last + 1
         return range(self._starts[at], end)
 
-    def _entries_of(self, at: int) -> Iterator[LogEntry]:
-        chunk = self._read(at)
-        indexes, runs = self._indexes_of(at), self.table.runs
-        place = len(indexes) * _SIZE.size
-        run = bisect_right(runs, indexes[0], key=lambda each: each[0]) - 1
-        for index, (length,) in zip(indexes, _SIZE.iter_unpack(chunk[:place]), strict=True):
-            if run + 1 < len(runs) and index >= runs[run + 1][0]:
-                run += 1
-            yield LogEntry(index, runs[run][1], chunk[place : place + length])
-            place += length
+    def _entries_of(self, at: int, chunk: Chunk, low: int, high: int) -> Iterator[LogEntry]:
+        """Yields the entries in [low, high) of the chunk numbered `at`."""
+        (content, offsets), indexes, runs = chunk, self._indexes_of(at), self.table.runs
+        for index in range(max(low, indexes.start), min(high, indexes.stop)):
+            _, term = runs[bisect_right(runs, index, key=lambda run: run[0]) - 1]
+            place = index - indexes.start
+            yield LogEntry(index, term, content[offsets[place] : offsets[place + 1]])
+
+    def chunk(self, at: int) -> Chunk:
+        """Reads the chunk numbered `at` from the file. Raises like `verify`."""
+        content, count = self._read(at), len(self._indexes_of(at))
+        lengths = struct.unpack_from(f"<{count}I", content)
+        return content, list(accumulate(lengths, initial=count * _SIZE.size))
 
     def _read(self, at: int) -> bytes:
         """Reads, decompresses and verifies the chunk numbered `at`."""
@@ -251,6 +260,10 @@ class Segment:
                 first,
             ) from error
         return chunk
+
+
+# A chunk holds hundreds of small blocks, and a history page reads them one at a time.
+_cached_chunk: Final = lru_cache(CACHED_CHUNKS)(Segment.chunk)
 
 
 class SegmentWriter:
@@ -348,7 +361,7 @@ class SegmentWriter:
         lengths = struct.pack(f"<{len(self._lengths)}I", *self._lengths)
         chunk = b"".join((lengths, *self._payloads))
         self._chunks.append((self.next_index - len(self._lengths), hashlib.sha256(chunk).digest()))
-        packed = compress(chunk, _ZLIB_LEVEL)
+        packed = zlib.compress(chunk, _ZLIB_LEVEL)
         self._sizes.append(len(packed))
         self._file.write(packed)
         self._lengths, self._payloads, self._waiting_bytes = [], [], 0
