@@ -503,8 +503,7 @@ class Node:
             leader = next(iter(members.values()), None)
         if leader is None:
             return None
-        connected_to = self.replica.links.connected_to(leader.raft_id)
-        return wire.LeaderHint(leader.raft_id, self.config.client_address(leader, connected_to))
+        return wire.LeaderHint(leader.raft_id, self.replica.links.client_address(leader))
 
     def status(self) -> pb.GetStatusResponse:
         kernel, raft = self.kernel.status(), self.replica.status()
