@@ -34,6 +34,15 @@ from tallystick_gateway.errors import (
 )
 
 SPEND_KEY_REVOKED: Final = "The SPEND key that signs this API key's payments was revoked."
+_RENEW: Final = "Renew it with `tallystick mandate renew`, or give the provider a new one."
+_EXPIRED: Final = {
+    "MANDATE_ENDED": f"This API key's mandate has expired or was cancelled. {_RENEW}",
+    "MANDATE_NOT_FOUND": "This API key's mandate has expired or was cancelled. Give a new one.",
+    "MANDATE_EXCEEDED": f"This API key's mandate does not cover this call. {_RENEW}",
+    "KEY_EXPIRED": "The key that signs this API key's payments has expired. Ask the seller.",
+    "ZONE_HORIZON": "The time zone table of your spending limit has expired. An operator renews "
+    "it with `tallystick zone renew`.",
+}
 _RETRY_SOON: Final = {"Retry-After": "1"}
 
 
@@ -105,7 +114,14 @@ def payment_required(code: str, message: str) -> ApiError:
     return ApiError(402, code, message)
 
 
+def mandate_ends_too_soon() -> ApiError:
+    message = f"This API key's mandate expires before this call's hold would. {_RENEW}"
+    return payment_required("not_permitted", message)
+
+
 def for_hold(error: TallystickError, *, is_x402: bool = False) -> ApiError:
+    if error.code in _EXPIRED and not is_x402:
+        return payment_required("not_permitted", _EXPIRED[error.code])
     refusal = _about_customer(error)
     if refusal is not None:
         return refusal

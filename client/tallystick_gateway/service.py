@@ -34,6 +34,7 @@ from tallystick_gateway.errors import ApiError, ConfigurationError, FundsBusy, P
 from tallystick_gateway.estimates import Estimator, new_tracker, size_prompt
 from tallystick_gateway.fairness import LoopMonitor, ParseBudget
 from tallystick_gateway.json_codec import Json
+from tallystick_gateway.mandates import Mandates
 from tallystick_gateway.metrics import Metrics
 from tallystick_gateway.paid_call import PaidCall
 from tallystick_gateway.providers import Member
@@ -81,6 +82,7 @@ class Service:
         self.catalog = catalog
         self.settings = settings
         self.holds = holds
+        self.mandates = Mandates(state, holds)
         self.upstreams = upstreams
         self.x402 = x402
         self.metrics = Metrics()
@@ -325,10 +327,12 @@ class Service:
         for attempts_left in reversed(range(limits.MAX_CAP_FITS)):
             amount = pricing.maximum(prompt_tokens, request.output_bound)
             try:
-                return await self.holds.reserve(payer, payee, pricing, amount)
+                return await self.mandates.reserve(payer, payee, pricing, amount)
             except TallystickError as error:
                 if isinstance(error, CapExceeded) and pricing.quote and not pricing.is_redeemed:
                     raise refusals.quote_limit() from error
+                if error.code == "EXPIRY_INVALID" and payer.signer is None:
+                    raise refusals.mandate_ends_too_soon() from error
                 is_shortage = isinstance(error, FundsRefused | LimitExceeded | FundsBusy)
                 if not (is_shortage or error.code == MANDATE_EXCEEDED):
                     raise
