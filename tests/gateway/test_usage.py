@@ -3,7 +3,7 @@
 import pytest
 
 from tallystick import Usage, parse_usage
-from tallystick_gateway.billing.usage import read_usage
+from tallystick.prices._server_usage import read_usage
 from tallystick_gateway.billing.usage_tracker import UsageTracker
 
 
@@ -73,9 +73,9 @@ def test_anthropics_prompt_excludes_its_cache():
 
 def test_an_unknown_field_keeps_the_discount():
     tracked = tracker()
-    tracked.add_usage(usage(10, 5, speed=1.5, nothing=None, **cached(9, gold_tokens=3)))
+    tracked.add_usage(usage(10, 5, urgency=1.5, nothing=None, **cached(9, gold_tokens=3)))
     assert charged(tracked) == "input=1,cache_read=9,output=5"
-    assert tracked.unknown_fields == {"speed", "gold_tokens"}
+    assert tracked.unknown_fields == {"urgency", "gold_tokens"}
 
 
 @pytest.mark.parametrize("lie", [0, -5, 10**9, "many", True, None])

@@ -11,7 +11,8 @@ from typing import Final
 
 from tallystick import limits
 from tallystick.errors import InvalidArgument
-from tallystick.prices.adapters import Dialect, detect, read_usage
+from tallystick.prices import _server_usage
+from tallystick.prices.adapters import detect, read_usage
 from tallystick.prices.errors import UsageRefused
 from tallystick.prices.meters import Group
 from tallystick.prices.usage import Usage
@@ -27,7 +28,6 @@ _TIME: Final = ("timestamp", "time", "created_at", "created")
 _INPUT: Final = ("prompt_tokens", "input_tokens")
 _OUTPUT: Final = ("completion_tokens", "output_tokens")
 _ANTHROPIC: Final = ("cache_read_input_tokens", "cache_creation_input_tokens")
-_PLAIN: Final = frozenset({"input_tokens", "output_tokens", "service_tier"})
 _FAILED: Final = re.compile(r"[45]\d\d|error|fail|cancel|abort|timeout", re.IGNORECASE)
 _HOLD: Final = re.compile(r"(?<![0-9a-f])([0-9a-f]{32})(?![0-9a-f])(-probe)?")
 _COUNT: Final = re.compile(r"([0-9]{1,18})(?:\.0)?")  # pandas writes 12.0 in a column with gaps
@@ -185,6 +185,8 @@ def _flat_counts(fields: Mapping[str, object]) -> dict[str, object]:
     cache = {name: found for name in _ANTHROPIC if (found := count(name)) is not None}
     if cache and "input_tokens" in fields:
         return {"input_tokens": prompt, "output_tokens": output or 0, **cache}
+    if prompt is not None and (cached := count("cached_tokens") or 0) > prompt:
+        raise InvalidArgument(f"cached_tokens is {cached}, but the prompt has only {prompt} tokens")
     return {
         "prompt_tokens": prompt,
         "completion_tokens": output or 0,
@@ -194,8 +196,14 @@ def _flat_counts(fields: Mapping[str, object]) -> dict[str, object]:
 
 
 def _usage(counts: object) -> Usage:
+    """Reads usage as the gateway does. The adapters read the formats that no gateway serves, or
+    say what is missing.
+    """
+    if isinstance(counts, dict):
+        is_anthropic = "prompt_tokens" not in counts and any(each in counts for each in _ANTHROPIC)
+        report = _server_usage.read_usage(counts, excludes_cache=is_anthropic)
+        is_invalid = report.output is None and any(counts.get(each) for each in _OUTPUT)
+        if report.prompt is not None and not is_invalid:
+            return Usage(report.prompt | (report.output or {}))
     body = {"usage": counts}
-    # Without cache fields, Anthropic's format and that of OpenAI's Responses API are the same.
-    is_plain = isinstance(counts, dict) and counts.keys() <= _PLAIN
-    dialect = Dialect.ANTHROPIC if is_plain else detect(body)
-    return read_usage(body, dialect, null_details_are_none=True, free=["usage"]).usage
+    return read_usage(body, detect(body), null_details_are_none=True, free=["usage"]).usage

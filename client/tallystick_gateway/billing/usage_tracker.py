@@ -22,9 +22,9 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 
 from tallystick import CaptureSource, Meter, Usage
+from tallystick.prices._server_usage import Counts, read_usage
 from tallystick_gateway import limits
 from tallystick_gateway.billing.hold_journal import Used
-from tallystick_gateway.billing.usage import Counts, read_usage
 from tallystick_gateway.json_codec import Json, utf8_size
 
 

@@ -1,7 +1,11 @@
 """Request logs are read as people save them."""
 
+import json
+
 import pytest
 
+from tallystick.prices._server_usage import read_usage
+from tallystick.prices.usage import Usage, parse_usage
 from tallystick.statements._request_log import InvalidRequestLog, read_request_log
 
 HOLD = "0123456789abcdef" * 2
@@ -50,6 +54,28 @@ def test_formats(tmp_path, text, usage):
         (request,) = read(tmp_path, text, encoding)
         assert (request.hold.hex(), str(request.usage), request.is_owed) == (HOLD, usage, True)
         assert bool(request.detailed) == (usage == CACHED)
+
+
+@pytest.mark.parametrize(
+    ("details", "prompt"),
+    [
+        ({"cached_tokens": 20, "image_tokens": 70}, "input=10,cache_read=20,input_image=70"),
+        ({"multimodal_tokens": {"image": 70, "audio": 30}}, "input_image=70,input_audio=30"),
+        ({"created_cache_tokens": 96, "input_tokens_per_turn": [100]}, "input=4,cache_write=96"),
+    ],
+)
+def test_usage_of_vllm_and_sglang_is_read_as_the_gateway_reads_it(tmp_path, details, prompt):
+    usage = {"prompt_tokens": 100, "completion_tokens": 10, "prompt_tokens_details": details}
+    (request,) = read(tmp_path, json.dumps({"id": "HOLD", "usage": usage}))
+    report = read_usage(usage)
+    assert request.usage == Usage(report.prompt | report.output)
+    assert (request.usage, report.unknown_fields) == (parse_usage(f"{prompt},output=10"), [])
+
+
+@pytest.mark.parametrize(("searches", "unknown"), [(0, []), (2, ["server_tool_use"])])
+def test_server_tools_are_reported_only_if_they_were_used(searches, unknown):
+    usage = {"speed": "standard", "server_tool_use": {"web_search_requests": searches}}
+    assert read_usage(usage).unknown_fields == unknown
 
 
 def test_only_probes_and_failures_without_output_are_free(tmp_path):

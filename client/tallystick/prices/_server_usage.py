@@ -1,25 +1,28 @@
 """Parses a model server's `usage` object, for every API and every kind of response.
 
-The SDK's `read_usage` refuses whatever is ambiguous, which suits an import that a person can fix.
-A gateway has already served the call, so this reader never refuses. It reads the prompt and the
-output independently, keeps each detail that fits within its total, and lists unknown fields.
+`adapters.read_usage` refuses whatever is ambiguous, which suits an import that a person can fix.
+A gateway has already served the call, so this reader never refuses, and `reconcile` must read what
+the gateway read. It reads the prompt and the output independently, keeps each detail that fits
+within its total, and lists unknown fields.
 
 - Cached tokens are in `cached_tokens` (of the details, or of the usage at Moonshot),
   `num_cached_tokens` (Mistral), `prompt_cache_hit_tokens` (DeepSeek), or `cache_read_input_tokens`
   (Anthropic, LiteLLM).
 - Reasoning is in `reasoning_tokens` (of the details, or of the usage at SGLang), `thinking_tokens`
   (Anthropic), or only in `total_tokens` (proxies for Gemini).
+- vLLM has cache writes in `created_cache_tokens`, and media in `multimodal_tokens`.
 
 OpenAI's prompt count includes cached tokens; Anthropic's does not. Reasoning is part of the output
 count, unless the total shows that it comes on top (xAI).
 """
 
+from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Final, TypeAlias
 
-from tallystick import Meter
-from tallystick_gateway.json_codec import Json, as_object
+from tallystick.prices.meters import Meter
 
+Json: TypeAlias = Mapping[str, object]
 Counts: TypeAlias = dict[Meter, int]
 
 _PROMPT: Final = ("prompt_tokens", "input_tokens")
@@ -36,7 +39,12 @@ _OUTPUT_DETAILS: Final = (
     "output_token_details",
 )
 _CACHED: Final = ("cached_tokens", "num_cached_tokens", "prompt_cache_hit_tokens")
-_WRITTEN: Final = ("cache_write_tokens", "cache_creation_tokens", "cache_creation_input_tokens")
+_WRITTEN: Final = (
+    "cache_write_tokens",
+    "cache_creation_tokens",
+    "cache_creation_input_tokens",
+    "created_cache_tokens",
+)
 _REASONING: Final = ("reasoning_tokens", "thinking_tokens")
 _LIFETIMES: Final = ("cache_creation", "cache_creation_token_details", "cache_write_tokens_details")
 _WRITE_METERS: Final = {
@@ -58,11 +66,13 @@ _KNOWN: Final = frozenset(
     {
         *(*_PROMPT, *_OUTPUT, *_PROMPT_DETAILS, *_OUTPUT_DETAILS, *_CACHED, *_WRITTEN),
         *(*_REASONING, *_LIFETIMES, *_PROMPT_METERS, "total_tokens", "cache_read_input_tokens"),
+        "multimodal_tokens",
         # These repeat other counts, or are not counts.
         *("accepted_prediction_tokens", "rejected_prediction_tokens", "text_tokens"),
         *("prompt_cache_miss_tokens", "service_tier", "inference_geo", "cost", "cost_details"),
         *("cost_in_usd_ticks", "is_byok", "queue_time", "prompt_time", "completion_time"),
-        "total_time",
+        *("total_time", "speed", "input_tokens_per_turn", "cached_tokens_per_turn"),
+        *("output_tokens_per_turn", "tool_output_tokens_per_turn"),
     }
 )
 
@@ -118,9 +128,14 @@ def read_usage(usage: Json, *, excludes_cache: bool = False) -> Report:
             name
             for fields in (usage, prompt_details, output_details)
             for name in fields.keys() - _KNOWN
-            if fields[name]
+            if _has_value(fields[name])
         ],
     )
+
+
+def _has_value(field: object) -> bool:
+    """Anthropic reports unused tools as `server_tool_use` with counts of zero."""
+    return any(field.values()) if isinstance(field, dict) else bool(field)
 
 
 def _split_prompt(total: int, cached: int, written: int, usage: Json, details: Json) -> Counts:
@@ -134,8 +149,10 @@ def _split_prompt(total: int, cached: int, written: int, usage: Json, details: J
         lifetimes = _details(details, _LIFETIMES) or _details(usage, _LIFETIMES)
         for name, meter in _WRITE_METERS.items():
             _move(counts, Meter.CACHE_WRITE, meter, lifetimes.get(name))
+    media = _details(details, ("multimodal_tokens",))
     for name, meter in _PROMPT_METERS.items() if details else ():
-        _move(counts, Meter.INPUT, meter, details.get(name))
+        count = details.get(name) or media.get(name.removesuffix("_tokens"))
+        _move(counts, Meter.INPUT, meter, count)
     return counts
 
 
@@ -184,6 +201,6 @@ def _largest(details: Json, usage: Json, names: tuple[str, ...]) -> int:
 
 def _details(usage: Json, names: tuple[str, ...]) -> Json:
     for name in names:
-        if usage.get(name):
-            return as_object(usage[name])
+        if found := usage.get(name):
+            return found if isinstance(found, dict) else {}
     return {}
