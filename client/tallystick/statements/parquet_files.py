@@ -16,7 +16,8 @@ from itertools import chain, groupby
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
-from tallystick.errors import ConfigurationError, InvalidArgument
+from tallystick.errors import InvalidArgument
+from tallystick.errors.missing_extras import not_installed
 from tallystick.statements.export_rows import (
     COLUMNS,
     USAGE_COLUMNS,
@@ -231,8 +232,5 @@ def _pyarrow() -> tuple[Any, Any]:
         import pyarrow  # noqa: ICN001, PLC0415 - an extra, and slow to load
         import pyarrow.parquet  # noqa: PLC0415
     except ModuleNotFoundError as error:
-        raise ConfigurationError(
-            f"Parquet needs {error.name}, which is not installed.",
-            advice="Run: pip install 'tallystick[export]'",
-        ) from error
+        raise not_installed("Parquet", error, "export") from error
     return pyarrow, pyarrow.parquet
