@@ -13,10 +13,10 @@ from typing import Final
 
 from tallystick.prices.meters import BY_LABEL, SAME_AS, Group, Meter
 from tallystick.prices.usage import Usage
+from tallystick.statements._charges import amounts_of
 from tallystick.statements._evidence import Context, Evidence, Hold
 from tallystick.statements._request_log import Request, tokens
 from tallystick.statements.commission import Totals, cited_by
-from tallystick.statements.posting import GIVES_BACK
 from tallystick_ledger import pricing
 from tallystick_ledger.ids import CardId
 from tallystick_ledger.records import Capture, Kind
@@ -147,16 +147,13 @@ def _paid_calls(evidence: Evidence) -> dict[bytes, tuple[Call, int]]:
     by_sequence: dict[int, Call] = {}
     for entry in evidence.payments:
         if isinstance(record := entry.record, Capture):
-            own = (each for each in entry.effects if each.credit_account == account)
-            amount = sum(each.amount for each in own if each.cause is Cause.CAPTURE)
             # A repeated capture has no effects, and the ledger does not check its usage.
-            if amount:
+            if amount := amounts_of(entry, account).earned:
                 call, _ = calls.setdefault(record.hold, (Call(record.hold), entry.timestamp_ns))
                 call.capture, call.sequence, call.paid = record, entry.sequence, call.paid + amount
                 by_sequence[entry.sequence] = call
         elif (cited := cited_by(entry)) in by_sequence:
-            own = (each for each in entry.effects if each.debit_account == account)
-            by_sequence[cited].refunded += sum(e.amount for e in own if e.cause.name in GIVES_BACK)
+            by_sequence[cited].refunded += amounts_of(entry, account).refunded
     return calls
 
 

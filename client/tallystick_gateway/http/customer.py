@@ -7,7 +7,7 @@ from typing import Final
 
 from tallystick import AccessDenied, CaptureSource, LimitRow, TallystickError
 from tallystick_gateway import refusals
-from tallystick_gateway.billing.call_history import Call, read_calls, views
+from tallystick_gateway.billing.call_history import Call, CallHistory, views
 from tallystick_gateway.billing.payer import Payer, read_limits, read_mandate
 from tallystick_gateway.errors import ApiError
 from tallystick_gateway.http.exchange import Exchange
@@ -18,8 +18,11 @@ PATHS: Final = re.compile("/v1/(balance|calls|calls/([0-9]{1,19})/receipt)")
 _NS_PER_S: Final = 1_000_000_000
 
 
-async def handle(service: Service, exchange: Exchange, payer: Payer) -> None:
+async def handle(
+    service: Service, exchange: Exchange, payer: Payer, history: CallHistory | None = None
+) -> None:
     """Answers a request whose path matches `PATHS`."""
+    history = history or CallHistory(service.holds.client)
     responder, parts = exchange.responder, exchange.scope["path"].split("/")
     responder.headers["cache-control"] = "no-store"
     try:
@@ -27,9 +30,10 @@ async def handle(service: Service, exchange: Exchange, payer: Payer) -> None:
             await responder.json(200, dumps(await _balance(service, payer)))
         elif parts[-1] == "calls":
             size, before_ns = exchange.number("limit", 20, 100), exchange.number("cursor", 0, 2**63)
-            await responder.json(200, dumps(await _calls(service, payer, before_ns, size)))
+            page = await _calls(service, history, payer, before_ns, size)
+            await responder.json(200, dumps(page))
         else:
-            receipt, name = await _receipt(service, payer, int(parts[3])), int(parts[3])
+            receipt, name = await _receipt(service, history, payer, int(parts[3])), int(parts[3])
             headers = {
                 "content-type": "text/plain; charset=utf-8",
                 "content-disposition": f'attachment; filename="{name}.tlog-proof"',
@@ -39,8 +43,8 @@ async def handle(service: Service, exchange: Exchange, payer: Payer) -> None:
         raise refusals.forbidden("not_permitted", refusals.SPEND_KEY_REVOKED) from None
     except ApiError:
         raise
-    except TallystickError:
-        raise refusals.ledger_unreachable() from None
+    except TallystickError as error:
+        raise refusals.ledger_unreachable() from error
 
 
 async def _balance(service: Service, payer: Payer) -> Json:
@@ -81,25 +85,27 @@ def _limit(service: Service, row: LimitRow) -> Json:
     }
 
 
-async def _calls(service: Service, payer: Payer, before_ns: int, size: int) -> Json:
+async def _calls(
+    service: Service, history: CallHistory, payer: Payer, before_ns: int, size: int
+) -> Json:
     client, providers = service.holds.client, service.catalog.providers
     sources = views(payer, (each.payee for each in providers.values()))
-    calls, next_ns = await read_calls(client, payer, sources, before_ns, size)
-    lines = {x.entry.sequence: x.capture.usage.lines if x.capture.usage else () for x in calls}
+    calls, next_ns = await history.read(payer, sources, before_ns, size)
+    lines = {x.sequence: x.capture.usage.lines if x.capture.usage else () for x in calls}
     ids = {x.model for x in calls} | {meter for each in lines.values() for meter, _ in each}
     names = {each.id: each.text for each in (await client.names.get(ids) if ids else {}).values()}
 
     def describe(call: Call) -> Json:
-        provider, sequence = providers.get(call.payee), call.entry.sequence
+        provider, sequence = providers.get(call.payee), call.sequence
         return {
             "receipt": sequence,
             "hold": call.capture.hold.hex(),
-            "created": call.entry.timestamp_ns // _NS_PER_S,
+            "created": call.timestamp_ns // _NS_PER_S,
             "model": names.get(call.model),
             "provider": provider and provider.name,
             "usage": {names.get(meter, meter.hex()): count for meter, count in lines[sequence]},
             "estimated": call.capture.source is not CaptureSource.PROVIDER_REPORTED,
-            "cost": service.decimal(call.capture.amount),
+            "cost": service.decimal(call.cost),
             "paid": service.decimal(call.paid),
             "unit": service.settings.unit,
         }
@@ -108,7 +114,7 @@ async def _calls(service: Service, payer: Payer, before_ns: int, size: int) -> J
     return {"object": "list", "data": [*map(describe, calls)], **page}
 
 
-async def _receipt(service: Service, payer: Payer, sequence: int) -> str:
+async def _receipt(service: Service, history: CallHistory, payer: Payer, sequence: int) -> str:
     """Returns the signed receipt of one of this API key's calls."""
     client = service.holds.client
     for view in views(payer, (each.payee for each in service.catalog.providers.values())):
@@ -117,7 +123,7 @@ async def _receipt(service: Service, payer: Payer, sequence: int) -> str:
                 view.account, sequence, signer=view.signer
             )
             if receipt:
-                calls, _ = await read_calls(client, payer, [view], receipt.timestamp_ns + 1, 1)
-                if any(each.entry.sequence == sequence for each in calls):
+                calls, _ = await history.read(payer, [view], receipt.timestamp_ns + 1, 1)
+                if any(each.sequence == sequence for each in calls):
                     return receipt.encode()
     raise ApiError(404, "call_not_found", f"This API key has no call with the receipt {sequence}.")
