@@ -120,6 +120,9 @@ class Hub:
                     began = time.process_time()
                     projection.book(account, page, 0)
                     spent_s += time.process_time() - began
+                # The ledger must have the last record, or it would look restored.
+                client.units.issue("USD", account, 1, signer=self.market.shop)
+                projection.book(account, [next(client.history(account, signer=self.lab))], 0)
         (self.server.directory / follower.FILE_NAME).symlink_to(path)
         size_mb = path.stat().st_size / 1e6
         print(f"Booking: {1000 * spent_s / charges:.3f} ms a charge; {size_mb:,.0f} MB on disk")

@@ -4,7 +4,7 @@ import heapq
 import sqlite3
 import struct
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import groupby
 from operator import attrgetter, itemgetter
 from typing import Any, Final
@@ -24,7 +24,7 @@ from tallystick.statements.posting import (
     postings_of,
 )
 from tallystick.statements.usage import Counted, Usage, is_using, usage_of
-from tallystick_ledger.ids import NO_ID, AccountId
+from tallystick_ledger.ids import NO_ID, AccountId, NameId
 from tallystick_ledger.records import CaptureSource, Flags, Kind, Meter, Reserve
 from tallystick_ledger.results import Cause
 
@@ -193,6 +193,20 @@ class Batch:
             self._add_sums(posted, [each for each in rows if isinstance(each, Usage)], None)
             if len(self._rows["charge"]) >= limits.MAX_PAGE_RECORDS:
                 self.write()
+        self.write()
+
+    def undo(self, postings: Iterable[Posting], usages: Iterable[Usage]) -> None:
+        """Returns holds to their state before the account's last postings and usage."""
+        for posting in (each for each in postings if each.end_state):
+            hold = self._change(posting.origin)
+            if hold.origin and posting.cause == Cause.EXPIRY.name:
+                hold.origin = replace(hold.origin, has_expired=False)
+            hold.counted = hold.counted and Counted(hold.counted.lines)
+        for usage in usages:
+            if (counted := self._hold(usage.origin).counted) and counted.lines:
+                lines, meter = dict(counted.lines), NameId(usage.meter)
+                lines[meter] = lines.get(meter, 0) - usage.quantity
+                self._change(usage.origin).counted = replace(counted, lines=(*lines.items(),))
         self.write()
 
     def write(self) -> None:

@@ -153,6 +153,22 @@ def roll_up(db: sqlite3.Connection, account: bytes, from_ns: int) -> None:
     )
 
 
+def remove_from(db: sqlite3.Connection, account: bytes, from_ns: int) -> None:
+    """Deletes an account's rows of `charge` from `from_ns` on, and sums that month again."""
+    first, (month_ns, _) = next_sequence(db, account, from_ns), month_of(from_ns, UTC)
+    db.execute("DELETE FROM charge WHERE account = ? AND sequence >= ?", (account, first))
+    for table in _KEYS:
+        since = 0 if table == "total" else month_ns
+        db.execute(f"DELETE FROM {table} WHERE account = ? AND start_ns >= ?", (account, since))  # noqa: S608
+    key = "side, kind, first_value, shift"
+    db.execute(
+        f"INSERT INTO total SELECT account, 0, {key}, min(sequence), {SUMS} "  # noqa: S608
+        f"FROM hour WHERE account = ? GROUP BY {key}",
+        (account,),
+    )
+    roll_up(db, account, month_ns)
+
+
 def customers_of(db: sqlite3.Connection, account: bytes, end_users: Iterable[bytes]) -> set[bytes]:
     query = "SELECT customer FROM tagged WHERE account = ? AND end_user = ?"
     return {found for each in end_users for (found,) in db.execute(query, (account, each))}

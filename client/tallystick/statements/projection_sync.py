@@ -1,8 +1,7 @@
 """Updates the local cache of postings (the projection) from the ledger, and checks that the
 balances match.
 
-Timestamps are unique and increase with sequence numbers, so the unapplied entries are exactly those
-after the last applied timestamp. Nodes find them by index, without a scan.
+Entries that a restore of the ledger has lost are removed from the cache.
 """
 
 import logging
@@ -15,15 +14,13 @@ from pathlib import Path
 from typing import Final
 
 from tallystick.client import Client
-from tallystick.errors import ConnectionFailed, InvalidArgument, NoLeader, Overloaded
+from tallystick.errors import ConnectionFailed, NoLeader, Overloaded
 from tallystick.keys.keyfile import Signer
-from tallystick.limits import FOLLOW_INTERVAL_MS, MAX_PAGE_RECORDS
-from tallystick.reading.history import HistoryFilter
+from tallystick.limits import FOLLOW_INTERVAL_MS
+from tallystick.statements._sync_steps import Sync
 from tallystick.statements.sqlite_projection import Projection
-from tallystick.statements.statement import Columns
 from tallystick.texts.text_files import locked
 from tallystick_ledger.ids import AccountId
-from tallystick_ledger.state_rows import AccountRow
 
 _LOG: Final = logging.getLogger("tallystick")
 
@@ -55,39 +52,8 @@ def catch_up(
         InvalidArgument: An account does not exist, or the key cannot read it.
         TallystickError: A read failed. Entries already applied are kept.
     """
-    unknown = [each for each in accounts if projection.followed(each) is None]
-    if unknown:
-        rows = client.accounts.get_many(unknown, signer=signer)
-        for account, row in zip(unknown, rows, strict=True):
-            if row is None:
-                raise _unreadable(account)
-            projection.add(account, row.owner, row.unit)
-    for account in accounts:
-        _follow(client, projection, account, signer)
-
-
-def _follow(
-    client: Client, projection: Projection, account: AccountId, signer: Signer | None
-) -> None:
-    state = projection.followed(account)
-    wanted = HistoryFilter(since_ns=0 if state is None else state.resume_ns)
-    token = b""
-    while True:
-        page = client.history.page(
-            account,
-            wanted=wanted,
-            oldest_first=True,
-            page_size=MAX_PAGE_RECORDS,
-            page_token=token,
-            with_conts=True,
-            signer=signer,
-        )
-        # Only the last page shows how far the history is complete.
-        reached = 0 if page.page_token else page.next_sequence
-        projection.book(account, page.records, reached)
-        token = page.page_token
-        if not token:
-            return
+    for _ in Sync(client, projection, signer).catch_up(accounts):
+        pass
 
 
 def compare(
@@ -105,20 +71,12 @@ def compare(
     Raises:
         TallystickError: See `catch_up`.
     """
-    log_time_ns = client.status(linearizable=True, signer=signer).log_time_ns
-    catch_up(client, projection, accounts, signer)
-    before = [_state(projection, account) for account in accounts]
-    found = client.accounts.get_many(accounts, signer=signer)
-    rows = [_readable(account, row) for account, row in zip(accounts, found, strict=True)]
-    catch_up(client, projection, accounts, signer)
-    differing = tuple(
-        account
-        for account, row, (columns, resume_ns) in zip(accounts, rows, before, strict=True)
-        if _columns(row) not in projection.passed(account, columns, resume_ns)
-    )
-    for account in accounts:
-        projection.note_check(account, log_time_ns, agrees=account not in differing)
-    return Compared(log_time_ns, differing)
+    steps = Sync(client, projection, signer).compare(accounts)
+    try:
+        while True:
+            next(steps)
+    except StopIteration as end:
+        return Compared(*end.value)
 
 
 def follow(
@@ -145,25 +103,3 @@ def follow(
         except (ConnectionFailed, NoLeader, Overloaded) as error:
             _LOG.warning("Failed to read the ledger, retrying: %s", error)
         stop.wait(timedelta(milliseconds=interval_ms).total_seconds())
-
-
-def _readable(account: AccountId, row: AccountRow | None) -> AccountRow:
-    if row is None:
-        raise _unreadable(account)
-    return row
-
-
-def _unreadable(account: AccountId) -> InvalidArgument:
-    return InvalidArgument(
-        f"Account {account.hex()} not found, or not visible to this key.",
-        advice="Pass a key of its owner, or an AUDIT key, with --key.",
-    )
-
-
-def _state(projection: Projection, account: AccountId) -> tuple[Columns, int]:
-    state = projection.followed(account)
-    return (Columns(), 0) if state is None else (state.columns, state.resume_ns)
-
-
-def _columns(row: AccountRow) -> Columns:
-    return Columns(row.debits_pending, row.debits_posted, row.credits_pending, row.credits_posted)

@@ -106,6 +106,15 @@ WHERE true ON CONFLICT (account, origin)
 DO UPDATE SET lines = excluded.lines, is_over = excluded.is_over;
 DROP TABLE counted
 """
+_REWIND: Final = """
+DELETE FROM posting WHERE account = :account AND timestamp_ns >= :ns;
+DELETE FROM usage WHERE account = :account AND timestamp_ns >= :ns;
+DELETE FROM sponsored WHERE account = :account AND sequence > :last;
+DELETE FROM day WHERE account = :account AND day > :day;
+UPDATE day SET columns = :columns WHERE account = :account AND day = :day;
+UPDATE account SET resume_ns = :ns, next_sequence = 0, columns = :columns, checked_ns = 0
+WHERE account = :account
+"""
 _OF_ACCOUNTS: Final = ("posting", "usage", "origin", "day", *_sums.TABLES, "account")
 _TABLES: Final = (*_OF_ACCOUNTS, "meta")
 _SELECT: Final = """
@@ -281,6 +290,24 @@ class Projection:
             for table in _OF_ACCOUNTS:
                 self._db.execute(f"DELETE FROM {table} WHERE account = ?", (account,))  # noqa: S608
 
+    def rewind(self, state: Followed, from_ns: int) -> None:
+        """Undoes an account's entries from `from_ns` on, which a restore of the ledger has lost.
+
+        Does nothing if another process has changed the account since `state` was read.
+        """
+        account = state.account
+        with self._transaction():
+            if self._require(account).resume_ns != state.resume_ns:
+                return
+            columns = _packed(self.columns_at(account, from_ns))
+            lost = account, from_ns, _MAX_INTEGER
+            Batch(self._db, account).undo(self.postings(*lost), self.usages(*lost))
+            _sums.remove_from(self._db, account, from_ns)
+            values = {"account": account, "ns": from_ns, "day": from_ns // DAY_NS}
+            values |= {"columns": columns, "last": self.last_sequence(account, from_ns)}
+            for statement in _REWIND.split(";"):
+                self._db.execute(statement, values)
+
     def followed(self, account: AccountId) -> Followed | None:
         row = self._db.execute("SELECT * FROM account WHERE account = ?", (account,)).fetchone()
         if row is None:
@@ -370,6 +397,15 @@ class Projection:
             "SELECT sequence FROM posting WHERE account = ? AND timestamp_ns < ? "
             "ORDER BY timestamp_ns DESC LIMIT 1",
             (account, min(before_ns, _MAX_INTEGER)),
+        ).fetchone()
+        return 0 if row is None else int(row[0])
+
+    def time_after(self, account: AccountId, sequence: int) -> int:
+        """Returns the time just after the last posting up to a sequence number, or 0."""
+        row = self._db.execute(
+            "SELECT timestamp_ns + 1 FROM posting WHERE account = ? AND sequence <= ? "
+            "ORDER BY timestamp_ns DESC LIMIT 1",
+            (account, sequence),
         ).fetchone()
         return 0 if row is None else int(row[0])
 

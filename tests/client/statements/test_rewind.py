@@ -1,0 +1,106 @@
+"""The projection undoes the entries that a restore has lost, and only those."""
+
+from dataclasses import replace
+from random import Random
+from types import SimpleNamespace
+
+import pytest
+from tests.client.statements.histories import random_ledger
+from tests.client.statements.test_projection import BLOCKS, project
+
+from tallystick.errors import ConnectionFailed, InvalidArgument
+from tallystick.reading.history import RecordPage
+from tallystick.statements.projection_sync import catch_up
+from tallystick.statements.sqlite_projection import Projection
+
+
+def content(projection):
+    """Returns the rows that reports read, and the balances."""
+    rows = {x for x in projection.rows() if x[0] not in {"account", "origin", "tagged", "day"}}
+    ends = [
+        (projection.followed(x).columns, projection.columns_at(x, 2**62))
+        for x in projection.accounts()
+    ]
+    return {*rows, *enumerate(ends)}
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_a_rewound_projection_equals_one_that_never_had_the_entries(seed):
+    made, rng = random_ledger(7, BLOCKS), Random(seed)
+    kept = made.histories.copy()
+    with project(made) as projection:
+        whole = content(projection)
+        for account in (each for each in projection.accounts() if made.histories[each]):
+            count = rng.randrange(len(kept[account]))
+            projection.rewind(projection.followed(account), kept[account][count].timestamp_ns)
+            kept[account] = kept[account][:count]
+        with project(replace(made, histories=kept)) as expected:
+            assert content(projection) == content(expected) != whole
+        for account in projection.accounts():
+            projection.book(account, made.histories[account], 0)
+        assert content(projection) == whole
+
+
+class Node:
+    """A client that serves one account's history, in pages of the given lengths."""
+
+    def __init__(self, row, entries, lengths):
+        self.entries, self.lengths, self.history = entries, lengths, self
+        self.accounts = SimpleNamespace(get_many=lambda *_, **__: [row])
+
+    def __call__(self, _, wanted, **__):
+        return (each for each in self.entries[::-1] if each.timestamp_ns < wanted.until_ns)
+
+    def page(self, _, wanted, page_token, page_size, **__):
+        found = [each for each in self.entries if each.timestamp_ns >= wanted.since_ns]
+        start = int(page_token or 0)
+        end = start + self.lengths(page_size)
+        return RecordPage(found[start:end], b"%d" % end if end < len(found) else b"", 0)
+
+
+@pytest.fixture
+def busiest():
+    made = random_ledger(7, BLOCKS)
+    row = max(made.state.accounts, key=lambda each: len(made.histories[each.account]))
+    with Projection(":memory:", made.ledger_id) as projection:
+        yield projection, row, made.histories[row.account]
+
+
+@pytest.mark.parametrize("delay_ns", [0, 40 * 86_400 * 10**9])
+def test_a_restore_is_noticed_after_the_ledger_has_reused_the_numbers(busiest, delay_ns, caplog):
+    (projection, row, entries), rng = busiest, Random(1)
+    half = len(entries) // 2
+    restored = entries[:half] + [
+        replace(x, timestamp_ns=x.timestamp_ns + delay_ns, sequence=x.sequence + 1)
+        for x in entries[half:]
+    ]
+    for history in (entries[:3], entries, entries, restored, restored):
+        catch_up(Node(row, history, lambda _: rng.randrange(4)), projection, [row.account])
+    assert caplog.text.count("was restored") == 1
+    corrected = content(projection)
+    projection.forget(row.account)
+    catch_up(Node(row, restored, int), projection, [row.account])
+    assert corrected == content(projection)
+
+
+def test_a_key_that_cannot_read_the_account_removes_nothing(busiest):
+    projection, row, entries = busiest
+    catch_up(Node(row, entries, int), projection, [row.account])
+    before = projection.rows()
+    with pytest.raises(InvalidArgument, match="not visible"):
+        catch_up(Node(None, [], int), projection, [row.account])
+    assert projection.rows() == before
+
+
+def test_each_attempt_makes_progress_if_large_pages_time_out(busiest):
+    projection, row, entries = busiest
+
+    def lengths(size):
+        if size > 100:
+            raise ConnectionFailed("timeout")
+        return 2
+
+    for entry in entries[1:4]:
+        with pytest.raises(ConnectionFailed):
+            catch_up(Node(row, entries, lengths), projection, [row.account])
+        assert projection.followed(row.account).resume_ns == entry.timestamp_ns + 1
