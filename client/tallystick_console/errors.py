@@ -4,10 +4,14 @@ from tallystick import TallystickError
 
 
 class PageError(TallystickError):
-    """A request that cannot be served. The message is already in the visitor's language."""
+    """A request that cannot be served. The message is already in the visitor's language.
+
+    `reason` is for the log.
+    """
 
     code = "PAGE_ERROR"
 
-    def __init__(self, message: str, status: int = 400) -> None:
+    def __init__(self, message: str, status: int = 400, reason: str = "") -> None:
         super().__init__(message)
         self.status = status
+        self.reason = reason

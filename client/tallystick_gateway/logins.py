@@ -55,12 +55,15 @@ class Logins:
 
     def redeem_link(self, secret: str) -> Login | None:
         """Deletes a link and returns its login; None if it is unknown, used or expired."""
-        delete = LOGINS.delete().where(
-            LOGINS.c.hash == hash_of(secret), LOGINS.c.is_link, LOGINS.c.expires_at > time.time()
-        )
+        same = LOGINS.c.hash == hash_of(secret)
+        query = select(LOGINS).where(same, LOGINS.c.is_link, LOGINS.c.expires_at > time.time())
         with self._database.connect() as connection:
-            row = connection.execute(delete.returning(LOGINS.c.role, LOGINS.c.subject)).first()
-        return row and Login(Role(row.role), row.subject)
+            row = connection.execute(query).first()
+        if row is None:
+            return None
+        with self._database.connect() as connection:
+            is_first = connection.execute(LOGINS.delete().where(same)).rowcount == 1
+        return Login(Role(row.role), row.subject) if is_first else None
 
     def start(self, login: Login) -> str:
         """Starts a session, and returns the secret for its cookie."""
@@ -108,7 +111,7 @@ class Logins:
 
 
 def origin_of(settings: Settings) -> str:
-    """Returns the address at which browsers reach a gateway, without a path.
+    """Returns the address at which browsers reach a gateway, without a trailing slash.
 
     Raises:
         ConfigurationError: The gateway has no console.

@@ -76,5 +76,5 @@ def prices(console: Console, visit: Visit) -> Response:
         offers=shown,
         following=page[-1] if len(models) > len(page) else "",
         discount=key.discount if key else 0,
-        snippets={name: x.format(origin=visit.origin, **values) for name, x in _SNIPPETS.items()},
+        snippets={name: x.format(origin=visit.base_url, **values) for name, x in _SNIPPETS.items()},
     )

@@ -6,6 +6,7 @@ session, the rate limits, and the role. Only POST changes anything.
 
 import asyncio
 import ipaddress
+import logging
 import socket
 import time
 from collections import Counter
@@ -30,11 +31,11 @@ from tallystick_console import limits
 from tallystick_console.errors import PageError
 from tallystick_console.web import login_pages, text
 from tallystick_console.web.site import LEDGER_UNREACHABLE, Page, Site, Visit
-from tallystick_gateway.api_keys import PREFIX
 from tallystick_gateway.errors import DatabaseUnavailable, log_bug
 from tallystick_gateway.fairness import RateLimit
 from tallystick_gateway.logins import CONSOLE_PATH
 
+_LOG: Final = logging.getLogger("tallystick.console")
 _T = TypeVar("_T")
 _POLICY: Final = (
     "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; "
@@ -124,7 +125,8 @@ class Application:
         except Exception as error:  # noqa: BLE001 - uvicorn would log its message
             response = await self._run(_error_page, visit, error)
         if visit.query("lang") in text.LANGUAGES:
-            response.set_cookie("language", visit.language, _YEAR_S, path=CONSOLE_PATH)
+            path = self._site.prefix + CONSOLE_PATH
+            response.set_cookie("language", visit.language, _YEAR_S, path=path)
         return response
 
     async def _admit(self, page: Page[Any], visit: Visit) -> Response:
@@ -152,9 +154,8 @@ class Application:
             self._running[caller] += 1
         try:
             is_blocked = is_login and self._failed_logins.wait_s(caller)
-            if is_blocked and PREFIX in visit.field("secret"):
-                raise _too_many(visit)
-            # A valid link still works, so that nobody behind the same address can lock staff out.
+            # Valid keys and links still work, so that nobody can lock out others at its address.
+            # They have 256 random bits, so guessing gains nothing.
             response = await self._run(self._respond, page, visit)
             if is_login and response.status_code == 401:
                 if is_blocked:
@@ -257,7 +258,18 @@ def _error_page(visit: Visit, error: Exception) -> Response:
 
 
 def _explained(visit: Visit, error: Exception) -> PageError:
-    """Returns an error in the visitor's language, without details that are not the visitor's."""
+    """Returns an error in the visitor's language, without details that are not the visitor's.
+
+    Logs the reason for a server error.
+    """
+    problem = _translated(visit, error)
+    if problem.status > 500:  # `log_bug` has logged a 500
+        reason = problem.reason or f"{type(error).__name__}: {error}"
+        _LOG.warning("%d for the console's page %a: %s", problem.status, visit.path[:100], reason)
+    return problem
+
+
+def _translated(visit: Visit, error: Exception) -> PageError:
     _ = visit.gettext
     if isinstance(error, PageError):
         return error
@@ -271,5 +283,7 @@ def _explained(visit: Visit, error: Exception) -> PageError:
             return PageError(message, status)
     if isinstance(error, RecordRefused):
         return PageError(_("The ledger refused this: %(code)s.", code=error.code), 409)
+    if isinstance(error, TallystickError):
+        _LOG.error("500 for the console's page %a: %s", visit.path[:100], error.code)
     log_bug(error)
     return PageError(_("Something went wrong on our side."), 500)

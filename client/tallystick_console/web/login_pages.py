@@ -60,7 +60,7 @@ def _set_cookie(visit: Visit, response: Response, secret: str) -> None:
         visit.cookie_name,
         secret,
         max_age=None if secret else 0,
-        path="/" if is_secure else CONSOLE_PATH,  # the prefix `__Host-` requires "/"
+        path="/" if visit.cookie_name.startswith("__Host-") else visit.site.prefix + CONSOLE_PATH,
         secure=is_secure,
         httponly=True,
         samesite="lax",  # so that a customer is logged in when it returns from a payment page

@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from datetime import date, timedelta, tzinfo
 from functools import cached_property
 from typing import Any, Final, Generic, TypeVar
-from urllib.parse import urlencode
+from urllib.parse import urlencode, urlsplit
 
 from starlette.requests import Request
 from starlette.responses import HTMLResponse, RedirectResponse, Response
@@ -117,6 +117,11 @@ class Site:
     is_forwarded: bool = False
     values: Mapping[str, object] = field(default_factory=dict)
 
+    @property
+    def prefix(self) -> str:
+        """The path of `url`, which a proxy removes from each request."""
+        return urlsplit(self.url or "").path
+
     def menu(self, viewer: Viewer | None) -> list[Page[Any]]:
         listed = (each for each in self.pages if each.menu)
         return [x for x in listed if not x.roles or (viewer and viewer.role in x.roles)]
@@ -163,15 +168,27 @@ class Visit:
         return text.choose_language(chosen, self.request.headers.get("accept-language", ""))
 
     @property
-    def origin(self) -> str:
+    def base_url(self) -> str:
         return self.site.url or f"http://{self.request.headers.get('host', '')}"
+
+    @property
+    def origin(self) -> str:
+        return self.base_url.removesuffix(self.site.prefix)
+
+    @property
+    def path(self) -> str:
+        """The page's path within the console."""
+        return str(self.request.scope["path"]).removeprefix(CONSOLE_PATH)
 
     @property
     def cookie_name(self) -> str:
         """Browsers share cookies between the ports of a host, so the name has the port."""
         scheme, _, host = self.origin.partition("://")
         port = host.rpartition("]")[2].partition(":")[2]
-        return f"{'__Host-' if scheme == 'https' else ''}tallystick{port}"
+        # `__Host-` needs the path "/", which would send the cookie to the host's other services.
+        secure = "__Secure-" if self.site.prefix else "__Host-"
+        own = f"{port}{self.site.prefix.replace('/', '-')}"
+        return f"{secure if scheme == 'https' else ''}tallystick{own}"
 
     @property
     def session(self) -> str:
@@ -244,10 +261,10 @@ class Visit:
     def url(self, path: str = "", **query: object) -> str:
         """Returns the address of a page. Without a path, changes the current page's query."""
         if not path:
-            path = self.request.scope["path"].removeprefix(CONSOLE_PATH)
+            path = self.path
             query = {**self.request.query_params, "done": "", "lang": "", **query}
         encoded = urlencode({name: value for name, value in query.items() if value})
-        return f"{CONSOLE_PATH}{path}{'?' if encoded else ''}{encoded}"
+        return f"{self.site.prefix}{CONSOLE_PATH}{path}{'?' if encoded else ''}{encoded}"
 
     def redirect(self, path: str, **query: object) -> Response:
         return RedirectResponse(self.url(path, **query), 303)

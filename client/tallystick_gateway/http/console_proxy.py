@@ -1,9 +1,12 @@
 """Forwards `/console` and `/console/*` to the console's process, and streams its responses."""
 
 import asyncio
+import logging
+from collections.abc import Sequence
 from contextlib import suppress
-from ipaddress import IPv4Address, IPv6Address, ip_address, ip_network
+from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_address, ip_network
 from typing import Final
+from urllib.parse import urlsplit
 
 import aiohttp
 from starlette.responses import PlainTextResponse, RedirectResponse
@@ -15,7 +18,9 @@ from tallystick_gateway.errors import ApiError
 from tallystick_gateway.fairness import CallSlots
 from tallystick_gateway.http.exchange import Disconnected, Exchange
 from tallystick_gateway.logins import CONSOLE_PATH
+from tallystick_gateway.settings import Console
 
+_LOG: Final = logging.getLogger("tallystick.gateway")
 CLIENT_HEADER: Final = "x-tallystick-client"
 BODY_TIMEOUT_S: Final = 5.0  # forms and Stripe's events have a few kB
 _HOP_BY_HOP: Final = frozenset(
@@ -34,7 +39,10 @@ def is_for_console(scope: Scope) -> bool:
 
 
 class ConsoleProxy:
-    def __init__(self, socket_path: str) -> None:
+    def __init__(self, socket_path: str, settings: Console | None = None) -> None:
+        settings = settings or Console()
+        self._home = f"{urlsplit(settings.url or '').path}{CONSOLE_PATH}/"
+        self._proxies = settings.trusted_proxies
         self._slots = CallSlots(limits.MAX_CONSOLE_REQUESTS, limits.MAX_CONSOLE_REQUESTS_EACH)
         self._session = aiohttp.ClientSession(
             # A POST would fail on a kept connection that the console has just closed.
@@ -52,9 +60,9 @@ class ConsoleProxy:
 
     async def handle(self, exchange: Exchange, send: Send) -> None:
         """Serves a request for which `is_for_console` is true."""
-        scope, client = exchange.scope, client_address(exchange)
+        scope, client = exchange.scope, client_address(exchange, self._proxies)
         if scope["path"] == "/":
-            await RedirectResponse(f"{CONSOLE_PATH}/")(scope, exchange.receive, send)
+            await RedirectResponse(self._home)(scope, exchange.receive, send)
             return
         try:
             with suppress(Disconnected):
@@ -83,7 +91,8 @@ class ConsoleProxy:
                     data=body or None,
                     allow_redirects=False,
                 )
-        except (aiohttp.ClientError, OSError):
+        except (aiohttp.ClientError, OSError) as error:
+            _LOG.warning("503: the console's process did not respond (%s).", type(error).__name__)
             raise ApiError(503, "console_down", _DOWN, headers={"retry-after": "5"}) from None
         except ValueError:
             raise ApiError(400, "invalid_value", "Invalid URL or header.") from None
@@ -106,13 +115,22 @@ async def _relay(exchange: Exchange, response: aiohttp.ClientResponse, send: Sen
         watcher.cancel()
 
 
-def client_address(exchange: Exchange) -> str:
-    """Returns the client's IP address. Only a peer in a private network is trusted to be a proxy,
-    and only for the entry of `X-Forwarded-For` that it added itself.
+def client_address(
+    exchange: Exchange, proxies: Sequence[IPv4Network | IPv6Network] | None = None
+) -> str:
+    """Returns the client's IP address. A proxy is trusted only for the entry of `X-Forwarded-For`
+    that it added itself. Without a list of `proxies`, only the peer can be one, unless its address
+    is public.
     """
-    peer = _parse_address((exchange.scope.get("client") or [""])[0])
-    forwarded = ",".join(exchange.headers.getlist("x-forwarded-for")).rpartition(",")[2]
-    return str((peer and peer.is_private and _parse_address(forwarded)) or peer or "")
+    client = _parse_address((exchange.scope.get("client") or [""])[0])
+    hops = ",".join(exchange.headers.getlist("x-forwarded-for")).split(",")
+    if proxies is None:
+        return str((client and not client.is_global and _parse_address(hops[-1])) or client or "")
+    for hop in map(_parse_address, reversed(hops)):
+        if not (client and hop and any(client in network for network in proxies)):
+            break
+        client = hop
+    return str(client or "")
 
 
 def network_of(address: str) -> str:
