@@ -11,7 +11,6 @@ import os
 import socket
 import sys
 import threading
-from contextlib import suppress
 from functools import partial
 from typing import Final
 
@@ -28,9 +27,9 @@ from tallystick_console.pages import ALL_PAGES
 from tallystick_console.web.app import Application
 from tallystick_console.web.site import Site
 from tallystick_console.web.text import compile_templates
+from tallystick_gateway import background
 from tallystick_gateway import settings as gateway_settings
 from tallystick_gateway.api_keys import ApiKeys
-from tallystick_gateway.errors import log_bug
 from tallystick_gateway.logins import CONSOLE_PATH, Logins
 from tallystick_gateway.server import LOG_FORMAT
 from tallystick_gateway.settings import Settings
@@ -62,13 +61,15 @@ async def serve(settings: Settings, listening: socket.socket) -> None:
         is_forwarded=True,
         values={"unit": settings.unit, "exponent": console.exponent},
     )
-    for work in (console.follower.run, console.balances.run, compile_templates):
-        threading.Thread(target=work, daemon=True).start()
+    follower = console.follower
+    for job in (follower.run, follower.run_backlog, console.balances.run):
+        threading.Thread(target=background.supervise_blocking, args=[job], daemon=True).start()
+    threading.Thread(target=compile_templates, daemon=True).start()
     routes, top_ups = [], console.top_ups
     if top_ups and settings.top_up and settings.top_up.stripe:
         receive = partial(_receive_event, top_ups, settings)
         routes.append(Route(f"{CONSOLE_PATH}/stripe", receive, methods=["POST"]))
-    retries = top_ups and asyncio.create_task(_retry_top_ups(top_ups))
+    retries = top_ups and asyncio.create_task(background.supervise(top_ups.retry_forever))
     await Application(site, console, routes).serve(listening)
     if retries:
         retries.cancel()
@@ -79,16 +80,6 @@ async def _receive_event(top_ups: TopUps, settings: Settings, request: Request) 
     body, signature = await request.body(), request.headers.get("stripe-signature", "")
     status, content = await stripe_webhook.receive(top_ups, settings, body, signature)
     return JSONResponse(content, status)
-
-
-async def _retry_top_ups(top_ups: TopUps) -> None:
-    while True:
-        try:
-            with suppress(TallystickError):  # the ledger or the database is unreachable
-                await top_ups.retry_pending()
-        except Exception as error:  # noqa: BLE001 - the next round must still come
-            log_bug(error)
-        await asyncio.sleep(limits.RETRY_TOP_UPS_EVERY_S)
 
 
 def _exit_with_gateway() -> None:

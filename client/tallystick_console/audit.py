@@ -27,6 +27,7 @@ from tallystick_console.refreshed import Reading, Refreshed
 from tallystick_console.web.app import Application
 from tallystick_console.web.site import Pages, Site, Viewer, Visit
 from tallystick_console.web.text import translatable
+from tallystick_gateway.background import supervise_blocking
 from tallystick_gateway.logins import Login, Logins, Role
 from tallystick_gateway.settings import Console
 from tallystick_gateway.store.database import Database
@@ -39,7 +40,7 @@ class Auditor:
 
     def __init__(self, opened: Session, follower: Follower) -> None:
         every_s = limits.AUDIT_EVERY_S
-        self.totals = follower.totals
+        self.follower = follower
         self.figures = Refreshed(follower.update, every_s)
         self.reads = Refreshed(partial(read_reads, opened), every_s)
         self.acts = Refreshed(partial(read_acts, opened), every_s)
@@ -108,7 +109,8 @@ def nodes(auditor: Auditor, visit: Visit) -> Response:
 def _render(
     auditor: Auditor, visit: Visit, template: str, reading: Reading[Any], **values: object
 ) -> Response:
-    values |= {"done": auditor.totals.next_sequence - 1, "short": partial(_LONG_ID.sub, r"\1…")}
+    done = auditor.follower.totals.next_sequence - 1
+    values |= {"done": done, "short": partial(_LONG_ID.sub, r"\1…")}
     return reading.reload(visit.render(template, reading=reading, **values))
 
 
@@ -140,7 +142,7 @@ def run(
     try:
         url = Console(url=url).url
     except ValidationError as error:
-        advice = "Expected a scheme and a host, such as https://audit.example.com."
+        advice = "Expected an address such as https://audit.example.com."
         raise ConfigurationError(f"Invalid URL: {url}.", advice=advice) from error
     with session(profile, key, as_json=True) as opened, _listening(listen) as listening:
         try:
@@ -155,7 +157,7 @@ def run(
         logins = Logins(Database(directory, file=directory / "logins.db"))
         site = Site("Tallystick", zone, url, logins, _identify, PAGES)
         auditor = Auditor(opened, Follower(opened, directory / "totals.json", zone))
-        threading.Thread(target=auditor.follow, daemon=True).start()
+        threading.Thread(target=supervise_blocking, args=[auditor.follow], daemon=True).start()
         host = listen.rpartition(":")[0]
         host = "127.0.0.1" if host in {"0.0.0.0", "[::]"} else host  # noqa: S104 - does not bind
         origin = url or f"http://{host}:{listening.getsockname()[1]}"

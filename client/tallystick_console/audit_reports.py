@@ -19,6 +19,7 @@ from tallystick.cli.support.record_descriptions import Names
 from tallystick.cli.support.report_period import Period
 from tallystick.cli.support.session import Measure, Session
 from tallystick.reading.audit_log import AuditRead
+from tallystick.statements._restores import blocking_restore_since
 from tallystick.texts.timestamps import LAST_NS
 from tallystick_console import limits
 from tallystick_console.audit_totals import Totals
@@ -75,8 +76,12 @@ class Follower:
         """Adds the new records, and compares the totals with the ledger's accounts.
 
         The ledger can change meanwhile. Posted amounts only grow, so each must lie between the
-        totals before and after it was read.
+        totals before and after it was read. If a restore lost records, all are read again.
         """
+        if restore := blocking_restore_since(self._opened.client, self.totals.epoch):
+            if self.totals.next_sequence > restore.last_sequence + 1:
+                self.totals = Totals(self.totals.source)
+            self.totals.epoch = restore.epoch
         totals = self.totals
         self._catch_up()
         before = {account: totals.posted(account) for account in totals.amounts}

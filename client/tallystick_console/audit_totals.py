@@ -36,6 +36,7 @@ class Totals:
             has its `budget`, and what it `paid` net of refunds.
         usage: The quantity of each meter, by `MONTH PAYEE REGION`.
         holds: The payee and the usage so far, of holds that are partly captured.
+        epoch: The ledger's restore epoch when the records were read.
     """
 
     source: str
@@ -44,6 +45,7 @@ class Totals:
     amounts: dict[str, dict[str, int]] = field(default_factory=dict)
     usage: dict[str, dict[str, int]] = field(default_factory=dict)
     holds: dict[str, tuple[str, dict[str, int]]] = field(default_factory=dict)
+    epoch: int = 0
 
     @classmethod
     def load(cls, path: Path, ledger_id: bytes, zone: tzinfo) -> Self:

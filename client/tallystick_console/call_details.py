@@ -2,6 +2,7 @@
 who counted its tokens, and its dispute.
 """
 
+import time
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from functools import cached_property
@@ -13,7 +14,6 @@ from tallystick import (
     Capture,
     CaptureSource,
     CardId,
-    Cause,
     Client,
     DisputeRow,
     HistoryFilter,
@@ -25,13 +25,17 @@ from tallystick import (
     ServedUsage,
     Signer,
 )
+from tallystick.statements._charges import amounts_of
 from tallystick.statements.reports import Charge
 from tallystick_console import limits
 from tallystick_gateway.billing.pricing import QUOTE_PERIOD_NS
-from tallystick_ledger.records import Meter
-from tallystick_ledger.state_rows import QuoteRow
+from tallystick_ledger.ids import Amount, SequenceNumber, TimestampNs
+from tallystick_ledger.limits import CORRECTION_WINDOW_NS
+from tallystick_ledger.records import Dispute, DisputeAnswer, Meter
+from tallystick_ledger.state_rows import DisputeStatus, QuoteRow
 
 _PAGE_RECORDS: Final = 100
+_DISPUTES: Final = (Kind.DISPUTE, Kind.DISPUTE_ANSWER)
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,14 +67,17 @@ class CallReader:
         found = next(self._history(HistoryFilter(since_ns=at_ns, until_ns=at_ns + 1)), None)
         return found if found and found.sequence == self.charge.sequence else None
 
+    @property
+    def _other(self) -> AccountId:
+        charge = self.charge
+        return AccountId(charge.provider if self.account == charge.customer else charge.customer)
+
     def details(self) -> Details:
-        charge, entry, dispute = self.charge, self.entry, self.dispute()
+        charge, entry, dispute = self.charge, self.entry, self.dispute() or self._pruned_dispute()
         record = entry and entry.record
         if entry is None or not isinstance(record, Capture | Meter):
             return Details(dispute=dispute)
-        paid = (x for x in entry.effects if x.cause in {Cause.CAPTURE, Cause.METER})
-        own = sum(x.amount for x in paid if x.debit_account == charge.customer)
-        from_grants = charge.total.charged - own
+        from_grants = charge.total.charged - amounts_of(entry, self.account).payer_share
         if isinstance(record, Meter):
             prices = self._card_prices(record.card, record.usage, charge.timestamp_ns)
             return Details(None, None, b"", prices, from_grants, dispute)
@@ -86,6 +93,38 @@ class CallReader:
 
     def dispute(self) -> DisputeRow | None:
         return self.client.rows.get(DisputeRow, [self.charge.sequence], signer=self.signer)[0]
+
+    def _pruned_dispute(self) -> DisputeRow | None:
+        """Reads an old charge's last dispute from the history, after the ledger pruned its row."""
+        charge, answer = self.charge, None
+        span_ns = charge.timestamp_ns, charge.timestamp_ns + CORRECTION_WINDOW_NS + 1
+        if time.time_ns() < span_ns[1]:
+            return None
+        wanted = HistoryFilter(_DISPUTES, Outcome.EXECUTED, None, self._other, *span_ns)
+        for entry in islice(self._history(wanted), limits.MAX_SEARCHED_RECORDS):
+            record = entry.record
+            if isinstance(record, DisputeAnswer) and record.cited == charge.sequence:
+                answer = Amount(record.amount), entry.timestamp_ns
+            elif isinstance(record, Dispute) and record.cited == charge.sequence:
+                accepted, answered_ns = answer or (Amount(0), TimestampNs(0))
+                outcome = DisputeStatus.ACCEPTED if accepted else DisputeStatus.REJECTED
+                return DisputeRow(
+                    SequenceNumber(charge.sequence),
+                    TimestampNs(charge.timestamp_ns),
+                    AccountId(charge.customer),
+                    AccountId(charge.provider),
+                    Amount(charge.total.charged),
+                    Amount(record.amount),
+                    accepted,
+                    record.deadline_ns,
+                    entry.timestamp_ns,
+                    answered_ns,
+                    record.reason,
+                    outcome if answer else DisputeStatus.OPEN,
+                    rolled=False,
+                    repeated=False,
+                )
+        return None
 
     def _card_prices(
         self, card: CardId, usage: ServedUsage, at_ns: int
@@ -111,12 +150,11 @@ class CallReader:
         without it, newest first.
         """
         charge = self.charge
-        other = charge.provider if self.account == charge.customer else charge.customer
         wanted = HistoryFilter(
-            (Kind.RESERVE,), Outcome.EXECUTED, None, AccountId(other), since_ns, charge.timestamp_ns
+            (Kind.RESERVE,), Outcome.EXECUTED, None, self._other, since_ns, charge.timestamp_ns
         )
         entries = self._history(wanted, oldest_first=bool(since_ns))
-        for entry in islice(entries, limits.MAX_SEARCHED_HOLDS):
+        for entry in islice(entries, limits.MAX_SEARCHED_RECORDS):
             if isinstance(record := entry.record, Reserve):
                 yield entry, record
 

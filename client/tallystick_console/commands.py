@@ -1,4 +1,4 @@
-"""`tallystick console`: login links for a gateway's console, and the auditor's console."""
+"""`tallystick console`: a gateway's login links and lost calls, and the auditor's console."""
 
 from enum import StrEnum
 from pathlib import Path
@@ -6,13 +6,14 @@ from typing import Annotated
 
 import typer
 
-from tallystick.cli.support.formatting import counted
+from tallystick.cli.support.formatting import counted, moment
 from tallystick.cli.support.options import JsonOption, KeyOption, ProfileOption
-from tallystick.cli.support.output import Report
+from tallystick.cli.support.output import Report, Table
 from tallystick.cli.support.report_period import ZoneOption
 from tallystick_gateway.cli.shared import DIRECTORY, Directory, keys_in
 from tallystick_gateway.logins import LINK_LIFE_S, Logins, Role, origin_of, staff_login
 from tallystick_gateway.settings import Settings
+from tallystick_gateway.store.lost_calls import read_lost_calls
 
 app = typer.Typer(no_args_is_help=True, help="Log in to a gateway's web console.")
 
@@ -58,6 +59,28 @@ def logout(
     database, settings = keys_in(directory).database, Settings.load(directory)
     count = Logins(database).end_all(staff_login(database, settings, Role(role), provider))
     Report({"ended": count}, f"Ended {counted(count, 'login')}.").print(as_json=as_json)
+
+
+@app.command()
+def lost_calls(directory: Directory = DIRECTORY, as_json: JsonOption = False) -> None:
+    """List the calls and refunds that restores of the ledger have lost, oldest first."""
+    database, settings = keys_in(directory).database, Settings.load(directory)
+    calls = sorted(read_lost_calls(database), key=lambda each: each.timestamp_ns)
+    if not calls:
+        origin_of(settings)  # without a console, an empty list would prove nothing
+    total = sum(each.amount for each in calls)
+    listed = [
+        x._asdict() | {"timestamp_ns": str(x.timestamp_ns), "amount": str(x.amount)} for x in calls
+    ]
+    rows = [
+        (moment(x.timestamp_ns), x.provider, x.customer, x.model, x.hold, str(x.amount))
+        for x in calls
+    ]
+    Report(
+        {"calls": listed, "total": str(total), "unit": settings.unit},
+        f"Lost {counted(len(calls), 'record')}, worth {total:,} minor units of {settings.unit}.",
+        table=Table(("time", "provider", "customer", "model", "hold", "minor units>"), rows),
+    ).print(as_json=as_json)
 
 
 @app.command()

@@ -1,6 +1,7 @@
 """What the pages of a gateway's console read: its database, the ledger and the projection."""
 
 import asyncio
+import logging
 from collections.abc import Callable, Collection, Coroutine, Iterable
 from contextlib import suppress
 from dataclasses import dataclass
@@ -10,7 +11,9 @@ from typing import Any, Final, TypeVar
 from sqlalchemy import func, select
 
 from tallystick import AccountId, AsyncClient, CardId, Client, NameId, Signer, TallystickError
-from tallystick.statements.commission import fee_rate
+from tallystick.statements import reports
+from tallystick.statements.commission import FEE_MODEL, fee_rate
+from tallystick.statements.sqlite_projection import Followed, Projection
 from tallystick_console import limits
 from tallystick_console.balances import Balances
 from tallystick_console.follower import Follower
@@ -20,9 +23,11 @@ from tallystick_gateway.billing.payer import Payee
 from tallystick_gateway.logins import Login, Role
 from tallystick_gateway.providers import Member, Members
 from tallystick_gateway.settings import Settings
+from tallystick_gateway.store.lost_calls import LostCall, save_lost_calls
 from tallystick_gateway.store.schema import CUSTOMERS, PROVIDERS, STATE
 from tallystick_gateway.top_up import TopUps
 
+_LOG: Final = logging.getLogger("tallystick.console")
 _T = TypeVar("_T")
 _IDS_PER_QUERY: Final = 500
 _SHORT_ID_BYTES: Final = 6
@@ -55,7 +60,7 @@ class Console:
             self.account = AccountId(bytes.fromhex(connection.execute(select(STATE)).one().account))
         self.exponent = len(str(ledger.read_amount(f"1 {settings.unit}"))) - 1
         self.top_ups = TopUps(async_ledger, self.database, settings) if settings.top_up else None
-        self.follower = Follower(ledger, settings.directory, self._signers)
+        self.follower = Follower(ledger, settings.directory, self._signers, self._save_lost)
         self.balances = Balances(keys, async_ledger, self.follower)
         self._loop = asyncio.get_running_loop()
         self._providers: tuple[object, dict[AccountId, Provider]] = (-1, {})
@@ -136,6 +141,40 @@ class Console:
         if card and card not in self._rates and (listed := self.ledger.cards.read(card)):
             self._rates[card] = fee_rate(listed) or 0
         return self._rates.get(card, 0) if card else 0
+
+    def _save_lost(self, projection: Projection, state: Followed, from_ns: int) -> None:
+        """Saves an account's calls from `from_ns` on, with their names."""
+        account, size, before = state.account, limits.EXPORT_PAGE_ROWS, None
+        selection = reports.Selection([account], from_ns, state.resume_ns)
+        provider, seller = self.providers()[account].name, Viewer(Login(Role.SELLER))
+        while found := reports.charges(projection, selection, before=before, limit=size):
+            name = self.names(each for x in found for each in (x.model, *x.total.used))
+            customers = self.customer_names(seller, {each.customer for each in found})
+            span_ns, before = (
+                (found[-1].timestamp_ns, found[0].timestamp_ns + 1),
+                found[-1].sequence,
+            )
+            holds = {x.sequence: x.origin.hex() for x in projection.usages(account, *span_ns)}
+            calls = [
+                LostCall(
+                    each.timestamp_ns,
+                    each.sequence,
+                    holds.get(each.sequence, ""),
+                    provider,
+                    customers[each.customer],
+                    each.customer.hex(),
+                    each.end_user.hex(),
+                    name(each.model),
+                    {name(meter): count for meter, count in each.total.used.items()},
+                    each.total.charged - each.total.given_back,
+                )
+                for each in found
+                if (account, name(each.model)) != (self.account, FEE_MODEL)  # it is collected again
+            ]
+            if calls:
+                save_lost_calls(self.database, calls)
+                advice = "List them with `tallystick console lost-calls`."
+                _LOG.error("A restore lost %d calls of %s. %s", len(calls), provider, advice)
 
     def _signers(self) -> dict[AccountId, Signer]:
         return {account: each.payee.signer for account, each in self.providers().items()}

@@ -1,27 +1,52 @@
 """Keeps the projection current for the providers' accounts, and runs queries on it.
 
 Each account is read with its owner's METER key, so the console needs no AUDIT key.
+
+One thread makes *rounds*, in which it reads one small page of each account. An account that has
+more, or whose read times out, joins the *backlog*. A second thread reads those accounts in turn, a
+page at a time, so that no account delays another.
 """
 
 import logging
 import sqlite3
 import threading
 import time
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from concurrent.futures import Future, ThreadPoolExecutor
 from enum import StrEnum
+from itertools import islice
 from pathlib import Path
+from queue import SimpleQueue
 from typing import Final, TypeVar
 
-from tallystick import AccessDenied, AccountId, Client, Signer, TallystickError
-from tallystick.statements import projection_sync, reports
-from tallystick.statements.sqlite_projection import Projection, ProjectionDamaged
+from tallystick import (
+    AccessDenied,
+    AccountId,
+    Client,
+    ConnectionFailed,
+    HistoryFilter,
+    InvalidArgument,
+    Kind,
+    Outcome,
+    Signer,
+    TallystickError,
+)
+from tallystick.statements import reports
+from tallystick.statements._restores import blocking_restore_since
+from tallystick.statements._sync_steps import Sync
+from tallystick.statements.reports import EntryKind, Selection
+from tallystick.statements.sqlite_projection import Followed, Projection, ProjectionDamaged
 from tallystick_console import limits
 from tallystick_gateway.errors import log_bug
+from tallystick_ledger.governance.restore import Restoration
 
 _LOG: Final = logging.getLogger("tallystick.console")
 _T = TypeVar("_T")
 FILE_NAME: Final = "console.sqlite"
+_KINDS: Final = {
+    EntryKind.CHARGE: (Kind.CAPTURE, Kind.METER, Kind.VOUCHER, Kind.CHANNEL_CLOSE, Kind.PAY_CLAIM),
+    EntryKind.CORRECTION: (Kind.REFUND, Kind.REPRICE, Kind.DISPUTE_ANSWER),
+}
 
 
 class Agreement(StrEnum):
@@ -35,15 +60,27 @@ class Agreement(StrEnum):
 
 class Follower:
     def __init__(
-        self, client: Client, directory: Path, signers: Callable[[], Mapping[AccountId, Signer]]
+        self,
+        client: Client,
+        directory: Path,
+        signers: Callable[[], Mapping[AccountId, Signer]],
+        save_lost: Callable[[Projection, Followed, int], None],
     ) -> None:
-        """`signers` returns the accounts to follow, each with a key that can read it."""
+        """`signers` returns the accounts to follow, each with a key that can read it. `save_lost`
+        is `Sync.before_rewind`.
+        """
+        self._save_lost = save_lost
         self._client = client
         self._path = directory / FILE_NAME
         self.signers = signers
         self._local = threading.local()
         self._readers = ThreadPoolExecutor(limits.REPORT_THREADS, "report")
         self._exporter = ThreadPoolExecutor(1, "export")  # so that no page waits for an export
+        self._lister = ThreadPoolExecutor(1, "list")  # so that no CSV file waits for an invoice
+        self._backlog: set[AccountId] = set()
+        self._queue = SimpleQueue[tuple[AccountId, Signer, Iterator[None] | None]]()
+        self._epochs: dict[AccountId, int] = {}  # of unreadable accounts
+        self._started_at = 0.0  # of the latest round
         self._checks: dict[AccountId, tuple[Agreement, float]] = {}
         self._problems: dict[AccountId | None, str] = {}
         self._wake = threading.Event()
@@ -51,15 +88,39 @@ class Follower:
         self._current_at = 0.0  # when the last finished round started
 
     def run(self) -> None:
-        """Follows the ledger until the process ends."""
+        """Makes rounds until the process ends."""
         while True:
             self._wake.clear()
-            started_at = time.monotonic()
-            self._try(None, self._follow_all)
-            with self._round:
-                self._current_at = started_at
-                self._round.notify_all()
+            self.make_round()
             self._wake.wait(limits.FOLLOW_EVERY_S)
+
+    def make_round(self) -> None:
+        self._started_at = time.monotonic()
+        self._step(None, self._compare_all())
+        with self._round:
+            self._current_at = self._started_at
+            self._round.notify_all()
+
+    def run_backlog(self) -> None:
+        while True:
+            self.read_backlog_page()
+
+    def read_backlog_page(self) -> None:
+        """Waits for an account in the backlog, and reads its next page."""
+        account, signer, steps = self._queue.get()
+        started_at = self._started_at
+        with self._round:  # SQLite's lock is not fair, so a running round goes first
+            self._round.wait_for(lambda: self._current_at >= started_at, limits.LEDGER_DEADLINE_S)
+        steps = steps or self._compare(account, signer, limits.BACKLOG_DEADLINE_S)
+        if not self._step(account, steps):
+            with self._round:
+                self._backlog.remove(account)
+                self._round.notify_all()
+        elif self._problems[account]:
+            time.sleep(limits.BACKLOG_RETRY_S)
+            self._queue.put((account, signer, None))
+        else:
+            self._queue.put((account, signer, steps))
 
     def refresh(self, wait_s: float = limits.FRESH_WAIT_S) -> None:
         """Waits at most `wait_s` until the projection has what the ledger has now."""
@@ -76,6 +137,9 @@ class Follower:
     def read(self, query: Callable[[Projection], _T], *, is_export: bool = False) -> _T:
         return self.submit(query, is_export=is_export).result()
 
+    def read_export_page(self, query: Callable[[Projection], _T]) -> _T:
+        return self._lister.submit(lambda: query(self._projection())).result()
+
     def agreement(self, accounts: Iterable[AccountId], since: float | None = None) -> Agreement:
         """Returns the worst result of the latest comparisons, which must be recent, or have started
         after the monotonic time `since`.
@@ -86,10 +150,44 @@ class Follower:
             found |= {state, Agreement.BEHIND} if checked_at <= oldest else {state}
         return max(found, key=[*Agreement].index)
 
-    def is_current(self, accounts: Iterable[AccountId], since: float | None = None) -> bool:
-        """Waits for a comparison, and returns whether the sums are neither behind nor wrong."""
+    def why_incomplete(self, selection: Selection, since: float | None = None) -> str:
+        """Waits for a comparison. Returns why the selected charges may be incomplete or wrong, or
+        an empty string. `since` is as for `agreement`.
+        """
+        deadline = time.monotonic() + limits.LEDGER_DEADLINE_S
         self.refresh(limits.LEDGER_DEADLINE_S)
-        return self.agreement(accounts, since) not in {Agreement.BEHIND, Agreement.DIFFERS}
+        busy = self._backlog.intersection(selection.accounts)
+        complete = {each for each in busy if not self._has_unread(each, selection)}
+        with self._round:
+            awaited, left_s = busy - complete, deadline - time.monotonic()
+            self._round.wait_for(lambda: self._backlog.isdisjoint(awaited), left_s)
+        if awaited - self._backlog:  # their comparisons may have started too early
+            self.refresh(limits.LEDGER_DEADLINE_S)
+        for account in selection.accounts:
+            state = self.agreement([account], since)
+            if state is Agreement.DIFFERS:
+                return f"the sums of account {account.hex()} differ from the ledger"
+            if state is Agreement.BEHIND and account not in complete:
+                cause = self._problems.get(account) or self._problems.get(None) or "still reading"
+                return f"the sums of account {account.hex()} are behind the ledger ({cause})"
+        return ""
+
+    def _has_unread(self, account: AccountId, selection: Selection) -> bool:
+        """Whether an account's backlog may have selected charges. Nodes skip other kinds of records
+        by index, so a flood of transfers blocks neither refunds nor exports.
+        """
+        state = self.read(lambda projection: projection.followed(account))
+        if state is None or self._problems.get(account):
+            return True
+        kinds = tuple(kind for each in selection.kinds for kind in _KINDS.get(each, ()))
+        span_ns = max(state.resume_ns, selection.from_ns), selection.to_ns
+        signer = self.signers()[account]
+        for customer in [AccountId(each) for each in selection.customers or ()] or [None]:
+            wanted = HistoryFilter(kinds, Outcome.EXECUTED, None, customer, *span_ns)
+            page = self._client.history.page(account, wanted=wanted, page_size=1, signer=signer)
+            if page.records or page.page_token:
+                return True
+        return False
 
     def _projection(self) -> Projection:
         if not hasattr(self._local, "projection"):
@@ -97,33 +195,57 @@ class Follower:
         projection: Projection = self._local.projection
         return projection
 
-    def _follow_all(self) -> None:
+    def _compare_all(self) -> Iterator[None]:
         for account, signer in self.signers().items():
-            self._try(account, self._follow, account, signer)
+            if account not in self._backlog and self._step(account, self._compare(account, signer)):
+                self._backlog.add(account)
+                self._queue.put((account, signer, None))
+        yield
 
-    def _follow(self, account: AccountId, signer: Signer) -> None:
+    def _compare(
+        self, account: AccountId, signer: Signer, deadline_s: float | None = None
+    ) -> Iterator[None]:
         projection, started_at = self._projection(), time.monotonic()
+        sync = Sync(self._client, projection, signer, self._before_rewind, deadline_s)
         try:
-            compared = projection_sync.compare(self._client, projection, [account], signer)
-        except AccessDenied:
+            _, differing = yield from sync.compare([account])
+        except (AccessDenied, InvalidArgument):  # a restore can lose the key or the account
             if signer is self._client.signer:
                 raise
+            self._rewind_unreadable(sync, account)
             differed = self.agreement([account]) is Agreement.DIFFERS
             state = Agreement.DIFFERS if differed else Agreement.PARTIAL
-        except (sqlite3.IntegrityError, ProjectionDamaged):  # a restored ledger reuses numbers
+        except (sqlite3.IntegrityError, ProjectionDamaged):
             state = Agreement.DIFFERS
         else:
-            # The stored check can be from a log time that a restored ledger has not yet reached.
-            agrees = not compared.differing and reports.check(projection, account).agrees
+            agrees = not differing and reports.check(projection, account).agrees
             state = Agreement.AGREES if agrees else Agreement.DIFFERS
         self._checks[account] = state, started_at
 
-    def _try(self, account: AccountId | None, work: Callable[..., None], *values: object) -> None:
-        problem = ""
+    def _before_rewind(self, projection: Projection, state: Followed, from_ns: int) -> None:
+        self._checks.pop(state.account, None)
+        self._save_lost(projection, state, from_ns)
+
+    def _rewind_unreadable(self, sync: Sync, account: AccountId) -> None:
+        """Removes the entries that the operators' restore decisions have discarded."""
+        restore = blocking_restore_since(self._client, self._epochs.get(account, 0))
+        if restore is None or self._client.genesis is None:
+            return
+        for note in self._client.proofs.restorations():
+            decision, state = Restoration.parse(note.text), sync.projection.followed(account)
+            if state is None or state.resume_ns > decision.time_ns:
+                continue  # it has been read since
+            if sync.projection.last_sequence(account, state.resume_ns) > decision.last_sequence:
+                sync.rewind(state, sync.projection.time_after(account, decision.last_sequence))
+        self._epochs[account] = restore.epoch
+
+    def _step(self, account: AccountId | None, steps: Iterator[None]) -> bool:
+        """Runs one step, and returns whether the account belongs in the backlog."""
+        problem, is_unfinished = "", False
         try:
-            work(*values)
+            is_unfinished = bool([*islice(steps, 1)])
         except TallystickError as error:
-            problem = error.code
+            problem, is_unfinished = error.code, isinstance(error, ConnectionFailed)
             if problem != self._problems.get(account):
                 _LOG.warning("The console's reports are not current: %s", error)
         except Exception as error:  # noqa: BLE001 - such as a full disk; the next round retries
@@ -131,3 +253,4 @@ class Follower:
             if problem != self._problems.get(account):
                 log_bug(error)
         self._problems[account] = problem
+        return is_unfinished

@@ -20,9 +20,10 @@ MAX_REPLAYS_EACH: Final = 10
 FOLLOW_EVERY_S: Final = 5.0  # a page also starts a round
 FRESH_WAIT_S: Final = 0.15  # how long a page waits for that round
 STALE_AFTER_S: Final = 30.0
-RETRY_TOP_UPS_EVERY_S: Final = 30.0
 MAX_CACHED_NAMES: Final = 100_000
-MAX_SEARCHED_HOLDS: Final = 2_000  # for the hold and the quote behind one call
+MAX_SEARCHED_RECORDS: Final = 2_000  # by one search of history for a page
+BACKLOG_DEADLINE_S: Final = 30.0  # for a page of history that no visitor waits for
+BACKLOG_RETRY_S: Final = 0.2
 
 # The operator's and the auditor's pages. Nodes log each read of an AUDIT key, and keep a million.
 NODES_EVERY_S: Final = 3.0

@@ -8,7 +8,7 @@ from typing import Final, TypeVar
 
 from tallystick.prices.meters import BY_LABEL
 from tallystick.prices.meters import Group as MeterGroup
-from tallystick.statements.commission import FEE_MODEL, MILLION
+from tallystick.statements.commission import FEE_MODEL, rounded
 from tallystick.statements.invoice import Sum
 from tallystick.statements.reports import Group, Selection
 from tallystick_console import limits
@@ -29,18 +29,21 @@ class Row:
     output: int = 0
     refunds: int = 0
     net: int = 0
-    commission_millionths: int = 0  # so that it is rounded once
+    # By provider, because the hub rounds each provider's total once.
+    commission_millionths: Counter[bytes | None] = field(default_factory=Counter)
 
     @property
     def commission(self) -> int:
-        return (self.commission_millionths + MILLION // 2) // MILLION
+        return sum(map(rounded, self.commission_millionths.values()))
 
-    def add(self, total: Sum, name: Callable[[bytes], str], rate: int = 0) -> "Row":
+    def add(
+        self, total: Sum, name: Callable[[bytes], str], rate: int = 0, provider: bytes | None = None
+    ) -> "Row":
         net = total.charged - total.given_back
         self.calls += total.charges
         self.refunds += total.given_back
         self.net += net
-        self.commission_millionths += net * rate
+        self.commission_millionths[provider] += net * rate
         for meter, count in total.used.items():
             known = BY_LABEL.get(name(meter))
             self.input += count if known and known.group is MeterGroup.INPUT_TOKENS else 0
@@ -60,7 +63,9 @@ class Summary:
         """Returns a row for each value of `key`, the largest first."""
         rows: defaultdict[_K, Row] = defaultdict(Row)
         for group, total in self.sums.items():
-            rows[key(group)].add(total, self.name, self.rates.get(group.provider, 0))
+            rows[key(group)].add(
+                total, self.name, self.rates.get(group.provider, 0), group.provider
+            )
         return dict(sorted(rows.items(), key=lambda each: -each[1].net))
 
     def by_model(self) -> dict[str, Row]:

@@ -14,7 +14,7 @@ from tests.console.browsing import Visitor
 from tests.gateway import postgresql
 from tests.gateway.conftest import HELLO
 from tests.gateway.hub import Hub
-from tests.gateway.processes import SHOP, ledger, whose
+from tests.gateway.processes import SHOP, hub_ledger, whose
 
 from tallystick import AsyncClient, Client, Scope, Signer, SigningKey
 from tallystick.environment import MACHINE
@@ -117,7 +117,11 @@ async def open_shop(stack: AsyncExitStack, home: Path) -> Shop:
 def shop(tmp_path_factory):
     home, loop = tmp_path_factory.mktemp("console") / "ledger", asyncio.new_event_loop()
     thread, stack = threading.Thread(target=loop.run_forever), AsyncExitStack()
-    with postgresql.running() as server, pytest.MonkeyPatch.context() as patch, ledger(home, 1):
+    with (
+        postgresql.running() as server,
+        pytest.MonkeyPatch.context() as patch,
+        hub_ledger(home, 1, COMMISSION),
+    ):
         patch.setenv(URL_VARIABLE, server.create_database())  # the other console tests use SQLite
         patch.setenv(SECRET_VARIABLE, "s" * 32)
         thread.start()

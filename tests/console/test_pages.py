@@ -67,6 +67,7 @@ ALLOWED = {
     "POST /codes": {"seller"},
     "POST /codes/revoke": {"seller"},
     "GET /health": {"operator"},
+    "GET /lost-calls": {"operator"},
 }
 
 
@@ -150,7 +151,7 @@ def test_revenue_is_what_the_providers_were_paid_without_the_commission_twice(sh
     assert steps(tile(page, "Revenue in")) == sum(earned.values())
     assert {row[0]: steps(row[5]) for row in table(page, "Provider")[:-1]} == earned
     assert sum(steps(row[5]) for row in table(page, "Customer")) == sum(earned.values())
-    assert steps(tile(page, "Commission")) == round(sum(earned.values()) * 0.025)
+    assert steps(tile(page, "Commission")) == sum((x + 20) // 40 for x in earned.values())
     assert "Agrees with the ledger" in page
     invoice = [
         each for each in rows_of(seller.get("/invoice.csv")) if each["model_name"] == "m-small"
@@ -213,15 +214,14 @@ def test_a_link_works_once_and_is_no_session(shop):
     assert visitor.post("/login", secret=shop.link("seller", life_s=-1)).status_code == 401
 
 
-def test_failed_logins_are_limited_by_address(shop, people):
+def test_failed_logins_are_limited_by_address_but_valid_ones_succeed(shop, people):
     guesser, most = shop.visit(), limits.MAX_FAILED_LOGINS_PER_MINUTE
     with ThreadPoolExecutor(2 * most) as threads:
         tries = threads.map(
             lambda x: guesser.post("/login", secret=f"sk-tally-{x}"), range(2 * most)
         )
         assert sorted(each.status_code for each in tries) == [401] * most + [429] * most
-    assert guesser.post("/login", secret=people.keys["ann"]).status_code == 429
-    assert shop.visit(people.keys["ann"]).get("/account").is_success
+    assert guesser.post("/login", secret=people.keys["ann"]).status_code == 303
     assert guesser.post("/login", secret="#guess").status_code == 429
     assert guesser.post("/login", secret=shop.link("seller")).status_code == 303
 
@@ -511,9 +511,10 @@ def test_an_export_waits_for_a_projection_that_is_behind(shop):
 def test_a_slow_invoice_is_delivered_by_a_later_request(monkeypatch, tmp_path):
     monkeypatch.setattr(limits, "EXPORT_WAIT_S", 0)
     written, month = [Future(), Future()], Period(date.min, date.min, UTC)
-    monkeypatch.setattr(invoice, "check_exportable", lambda *_: None)
+    for name in ("check_exportable", "selection_of"):
+        monkeypatch.setattr(invoice, name, lambda *_: None)
     follower = SimpleNamespace(submit=lambda *_, **__: written.pop())
-    console, first = SimpleNamespace(follower=follower, visible_providers=id), written[-1]
+    console, first = SimpleNamespace(follower=follower), written[-1]
     visit = SimpleNamespace(
         month=lambda: month, who=SimpleNamespace(budget="login"), gettext=str, render=HTMLResponse
     )

@@ -1,18 +1,22 @@
 """A console that keeps its projection while the ledger is restored from an older backup."""
 
+import json
 import re
 import shutil
 import sqlite3
 import subprocess
 from contextlib import closing
+from datetime import UTC
 
 import pytest
-from tests.console.browsing import table
+from tests.console.browsing import steps, table, tile
 from tests.console.conftest import eventually
 from tests.gateway.processes import TALLYSTICK
 
+from tallystick.cli.support.options import session
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.manage import start_all, stop_nodes
+from tallystick_console.audit_reports import Follower
 from tallystick_console.follower import FILE_NAME
 from tallystick_node.admin.key_backup import keep
 
@@ -27,8 +31,14 @@ def no_commission():
         yield
 
 
-def command(shop, *arguments) -> None:
-    subprocess.run([TALLYSTICK, *arguments], cwd=shop.hub.home, check=True)
+def command(shop, *arguments) -> bytes:
+    return subprocess.check_output([TALLYSTICK, *arguments], cwd=shop.hub.home)
+
+
+def audited_output_tokens(shop) -> int:
+    with session(shop.hub.home, "auditor") as opened:
+        figures = Follower(opened, shop.hub.home / "totals.json", UTC).update()
+    return sum(each["output"] for month in figures.usage.values() for each in month.values())
 
 
 def advance(shop, to: int = 0) -> int:
@@ -61,16 +71,21 @@ def reused(shop, tmp_path_factory):
     forms = {"refund": form_of(seller, number), "dispute": form_of(ann, number)}
     assert ann.post(f"/calls/{number}/dispute", amount="0.000000001").status_code == 303
     forms["answer"] = form_of(seller, number)
+    shop.run(shop.hub.join("late", (1, 1)))  # the restore loses its key and its account
+    eventually(lambda: shop.chat(keys["ann"], provider="late").is_success)
+    eventually(lambda: len(table(seller.page("/calls"), "Calls")) == 5)
+    assert audited_output_tokens(shop) == 20
 
-    layout = ClusterLayout.open(shop.hub.home)
+    layout, end = ClusterLayout.open(shop.hub.home), advance(shop)
     stop_nodes(layout)
     keep(node)
     shutil.rmtree(node)
     command(shop, "restore", backup, "--decide", "--yes", "-k", "operator", node)
     start_all(layout, 60)
-    eventually(lambda: "Differs from the ledger" in seller.get("/revenue").text)
     advance(shop, start)
     assert shop.call(keys["bob"], provider="lab-b") == number
+    advance(shop, end + 1)
+    eventually(lambda: len(table(seller.page("/calls"), "Calls")) == 3)
     return number, keys, forms
 
 
@@ -85,13 +100,25 @@ def test_the_seller_sees_the_new_call(shop, reused):
     assert "lab-b" in shop.staff("seller").page(f"/calls/{reused[0]}")
 
 
-def test_nothing_is_exported_from_sums_that_differ(shop, reused):
-    for path in ("/invoice.csv", "/calls.csv"):
-        assert shop.staff("seller").get(path).status_code == 503
-        assert shop.staff("provider", "lab-b").get(path).status_code == 200
-    for visitor in (shop.staff("seller"), shop.visit(reused[1]["bob"])):
-        assert visitor.get("/calls.csv", provider="lab-a").status_code == 503
-        assert visitor.get("/calls.csv", provider="lab-b").status_code == 200
+@pytest.mark.usefixtures("reused")
+def test_totals_are_corrected_without_a_restart(shop):
+    seller, labs = shop.staff("seller"), shop.hub.labs
+    revenue = labs["lab-a"].cost() + 2 * labs["lab-b"].cost()
+    assert steps(tile(seller.page("/revenue"), "Revenue in")) == revenue
+    assert seller.get("/invoice.csv").status_code == 200
+    assert audited_output_tokens(shop) == 15
+
+
+@pytest.mark.usefixtures("reused")
+def test_the_operator_lists_the_lost_calls(shop):
+    options = "--dir", shop.settings.directory, "--json"
+    calls = json.loads(command(shop, "console", "lost-calls", *options))["calls"]
+    lost = [("lab-a", shop.hub.labs["lab-a"].cost()), ("lab-a", -7), ("late", 12)]
+    assert [(each["provider"], int(each["amount"])) for each in calls] == lost
+    assert {(each["customer"], each["model"]) for each in calls} == {("ann", "m-small")}
+    assert calls[0]["hold"] in shop.hub.labs["lab-a"].model.asked[-1].headers.values()
+    rows = table(shop.staff("operator").page("/lost-calls"), "Lost calls")
+    assert [(row[1], steps(row[-1])) for row in rows] == lost[::-1]
 
 
 @pytest.mark.parametrize("is_behind", [False, True])
@@ -117,6 +144,10 @@ def test_the_form_of_a_lost_call_does_not_apply_to_the_new_one(shop, reused, is_
 @pytest.mark.usefixtures("reused")
 def test_sums_still_differ_after_their_provider_has_left(shop):
     lab, seller = shop.hub.labs["lab-a"], shop.staff("seller")
+    with closing(sqlite3.connect(shop.settings.directory / FILE_NAME)) as projection, projection:
+        projection.execute("DELETE FROM total WHERE account = ?", (lab.file.account_id,))
+    eventually(lambda: seller.get("/invoice.csv").status_code == 503)
+    assert seller.get("/calls.csv", provider="lab-b").status_code == 200
     revoked = lab.file.signer(lab.file.meter_key).public_key
     shop.run(shop.hub.client.keys.revoke(revoked, signer=lab.owner))
     assert seller.get("/calls.csv").status_code == 503

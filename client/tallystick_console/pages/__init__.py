@@ -10,10 +10,11 @@ from tallystick_console.pages import (
     customers,
     invoice,
     keys,
+    lost_calls,
     prices,
     revenue,
     top_up,
 )
 
 _MODULES: Final = (account, revenue, invoice, calls, call, customers, keys, top_up, operator_page)
-ALL_PAGES: Final = [page for module in (*_MODULES, prices) for page in module.PAGES]
+ALL_PAGES: Final = [page for module in (*_MODULES, lost_calls, prices) for page in module.PAGES]

@@ -24,7 +24,7 @@ from tallystick import (
 from tallystick.prices.meters import BY_LABEL, Meter
 from tallystick.statements import reports
 from tallystick.statements.commission import MILLION
-from tallystick.statements.reports import Charge, EntryKind
+from tallystick.statements.reports import Charge, EntryKind, Selection
 from tallystick_console import limits
 from tallystick_console.call_details import CallReader, Details
 from tallystick_console.console import Console
@@ -120,10 +120,13 @@ def refund(console: Console, visit: Visit) -> Response:
     """Refunds only if nothing was refunded since the form was shown. The idempotency key has the
     form's remainder, so of simultaneous forms only one refunds, even at different replicas.
     """
-    since, provider = time.monotonic(), AccountId(_charge_of_form(console, visit).provider)
-    if not console.follower.is_current([provider], since):
+    since, charge = time.monotonic(), _charge_of_form(console, visit)
+    refunds = Selection(
+        [AccountId(charge.provider)], customers=[charge.customer], kinds=[EntryKind.CORRECTION]
+    )
+    if problem := console.follower.why_incomplete(refunds, since):
         message = visit.gettext("The console cannot check earlier refunds now. Try again shortly.")
-        raise PageError(message, 503)
+        raise PageError(message, 503, problem)
     charge = _charge_of_form(console, visit)
     shown = visit.number(visit.field("rest"), most=charge.total.charged)
     amount, reason, done = amount_field(console, visit, shown), _reason(visit), "refunded"

@@ -4,14 +4,13 @@ import csv
 import inspect
 import io
 import threading
-from collections.abc import Generator, Hashable, Iterable
+from collections.abc import Generator, Hashable
 from dataclasses import dataclass, replace
 from typing import Final
 from weakref import WeakKeyDictionary
 
 from starlette.responses import Response, StreamingResponse
 
-from tallystick import AccountId
 from tallystick.statements import reports
 from tallystick.statements.reports import Charge, Dimension, EntryKind, Selection
 from tallystick.texts.escaping import for_csv
@@ -92,11 +91,11 @@ def calls_csv(console: Console, visit: Visit) -> Response:
     return StreamingResponse(rows, headers=headers, media_type="text/csv")
 
 
-def check_exportable(console: Console, visit: Visit, accounts: Iterable[AccountId]) -> None:
+def check_exportable(console: Console, visit: Visit, selection: Selection) -> None:
     """Refuses an export of incomplete or wrong sums, because a file has no badge to say so."""
-    if not console.follower.is_current(accounts):
+    if reason := console.follower.why_incomplete(selection):
         message = visit.gettext("Nothing can be exported until the totals agree with the ledger.")
-        raise PageError(message, 503)
+        raise PageError(message, 503, reason)
 
 
 def lines_of(console: Console, viewer: Viewer, charges: list[Charge]) -> list[Line]:
@@ -135,7 +134,7 @@ def _filtered(
     if (customer := visit.query("customer")) and selection.customers is None:
         selection = replace(selection, customers=[*filter(None, [account_of(customer)])])
     if is_export:
-        check_exportable(console, visit, selection.accounts)
+        check_exportable(console, visit, selection)
     by, model = (Dimension.MODEL, Dimension.PROVIDER), visit.query("model")
     sums = console.follower.read(lambda x: reports.sums(x, selection, *by))
     sales = summarize(console, sums).without_commission(console.account)
@@ -148,8 +147,8 @@ def _filtered(
 def _csv(console: Console, visit: Visit, selection: Selection) -> Generator[str, None, None]:
     def read(before: int | None) -> list[Charge]:
         size = limits.EXPORT_PAGE_ROWS
-        return console.follower.read(
-            lambda x: reports.charges(x, selection, before=before, limit=size), is_export=True
+        return console.follower.read_export_page(
+            lambda x: reports.charges(x, selection, before=before, limit=size)
         )
 
     yield f"\N{BYTE ORDER MARK}{','.join(_COLUMNS)}\r\n"  # Excel needs the mark for UTF-8

@@ -47,7 +47,7 @@ _LOCK: Final = threading.Lock()
 @PAGES.get("/invoice.csv", Role.SELLER, Role.PROVIDER)
 def invoice(console: Console, visit: Visit) -> Response:
     period, viewer = visit.month(), visit.who
-    check_exportable(console, visit, console.visible_providers(viewer))
+    check_exportable(console, visit, selection_of(console, viewer, period))
     with _LOCK:
         export, now = _EXPORTS.get(viewer.budget), time.monotonic()
         if export and export.period != period and not export.written.done():
