@@ -22,6 +22,8 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Final
 
+import tomlkit
+
 from tallystick.keys.keyfile import read_key_file
 from tallystick.profile import KEYS_DIRECTORY
 from tallystick.texts.text_files import write_text
@@ -242,18 +244,16 @@ def node_toml(
     layout: ClusterLayout, node: NodeAddress, checkpoint_every_bytes: int | None = None
 ) -> str:
     """Returns the contents of a local node's `node.toml`."""
-    lines = [
-        f"raft_id = {node.raft_id}",
-        f'listen_client = "{node.client}"',
-        f'listen_peer = "{node.peer}"',
-        f'listen_metrics = "{node.metrics}"',
-        "",
-        "[work]",
-        f"nodes_per_machine = {len(layout.nodes)}",
-    ]
+    work = {"nodes_per_machine": len(layout.nodes)}
     if checkpoint_every_bytes is not None:
-        lines.append(f"checkpoint_every_bytes = {checkpoint_every_bytes}")
-    for each in layout.nodes:
-        lines += ["", f"[nodes.{each.raft_id}]"]
-        lines += [f'peer = "{each.peer}"', f'client = "{each.client}"']
-    return "\n".join(lines) + "\n"
+        work["checkpoint_every_bytes"] = checkpoint_every_bytes
+    return tomlkit.dumps(
+        {
+            "raft_id": node.raft_id,
+            "listen_client": node.client,
+            "listen_peer": node.peer,
+            "listen_metrics": node.metrics,
+            "work": work,
+            "nodes": {str(x.raft_id): {"peer": x.peer, "client": x.client} for x in layout.nodes},
+        }
+    )

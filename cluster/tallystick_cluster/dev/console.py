@@ -1,8 +1,9 @@
 """The console of `tallystick dev`: its settings, its float, the auditor's key and the logins."""
 
-import re
 from contextlib import closing
 from typing import Final
+
+import tomlkit
 
 from tallystick import (
     AccountId,
@@ -23,7 +24,7 @@ from tallystick_cluster.layout import ClusterLayout
 from tallystick_gateway import Settings
 from tallystick_gateway.api_keys import hash_of
 from tallystick_gateway.logins import CONSOLE_PATH, Login, Logins, Role, origin_of, staff_login
-from tallystick_gateway.settings import FILE_NAME, Console, TopUp, toml_section
+from tallystick_gateway.settings import FILE_NAME, Console, TopUp
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.top_up import new_batch_id, open_float
 from tallystick_gateway.top_up.codes import Codes
@@ -43,18 +44,18 @@ def set_up(place: DevMarket, client: Client, settings: Settings) -> Settings:
     `gateway.toml` gets them too, with this start's address, for `tallystick console link`.
     """
     path = place.gateway / FILE_NAME
-    text = re.sub("(?m)^listen *=.*\n", "", read_text(path))
-    lines = [f'listen = "{settings.listen}"', text.rstrip("\n")]
+    file = tomlkit.parse(read_text(path))
+    file["listen"] = settings.listen
     if settings.console is None:
         settings = settings.model_copy(update={"console": Console()})
-        lines += toml_section("console", {})
+        file["console"] = {}
     if settings.top_up is None:
         meter = LimitOf.key(read_key_file(settings.file(settings.key)).key.public_key)
         client.limits.set(meter, UNIT, _DAILY_LIMIT, signer=place.owner(SHOP))
         top_up = _open_float(place, client)
         settings = settings.model_copy(update={"top_up": top_up})
-        lines += toml_section("top_up", {"account": top_up.account})
-    write_text(path, "\n".join(lines) + "\n")
+        file["top_up"] = {"account": top_up.account}
+    write_text(path, tomlkit.dumps(file))
     if not place.key_file(AUDIT_KEY).exists():
         key = SigningKey(MACHINE.random_bytes(32))
         client.keys.add(key, Scope.AUDIT)
