@@ -51,15 +51,18 @@ class SharedState:
         # A flood of unknown API keys must delay neither other queries nor the poll.
         self._lookup_threads = ThreadPoolExecutor(limits.DATABASE_THREADS, "database-keys")
         self._poll_thread = ThreadPoolExecutor(1, "database-poll")
+        # Nor must an API key whose counter another session has locked.
+        self._retry_thread = ThreadPoolExecutor(1, "database-retry")
         self._lookups = 0
         self._next_log_s = 0.0
+        self._failed_counters: set[str] = set()
         self._cache: OrderedDict[str, tuple[ApiKey, Payer]] = OrderedDict()  # by hash
         self._conversations: OrderedDict[str, tuple[str, int]] = OrderedDict()
         self._unwritten: dict[str, tuple[str, int]] = {}
         self._has_unwritten = asyncio.Event()
 
     def close(self) -> None:
-        for threads in (self._threads, self._lookup_threads, self._poll_thread):
+        for threads in (self._threads, self._lookup_threads, self._poll_thread, self._retry_thread):
             threads.shutdown(wait=False, cancel_futures=True)
 
     async def run(self, work: Callable[[], _T], threads: ThreadPoolExecutor | None = None) -> _T:
@@ -114,7 +117,18 @@ class SharedState:
 
     async def rate_limit_wait_s(self, key: ApiKey) -> float:
         """Counts a call of a key with a rate limit. Returns 0, or how long the key must wait."""
-        count, until = await self.run(partial(self._count, f"calls {key.family}", _MINUTE_S))
+        name = f"calls {key.family}"
+
+        def count_call() -> tuple[int, int]:
+            try:
+                return self._count(name, _MINUTE_S)
+            except DatabaseUnavailable:  # not if it merely waited for a thread
+                self._failed_counters.add(name)
+                raise
+
+        threads = self._retry_thread if name in self._failed_counters else None
+        count, until = await self.run(count_call, threads)
+        self._failed_counters.discard(name)
         return 0 if count <= key.rate_limit else max(1, until - time.time())
 
     async def upstream_of(self, conversation: str) -> str | None:
