@@ -62,12 +62,35 @@ class PostgreSQL:
         settings = _SETTINGS | {"port": self._address.rpartition(":")[2]}
         options = (f"--{name}={value}" for name, value in settings.items())
         self._process = self._spawn("postgres", "-D", "data", *options)
+        self._wait_for(self._process, self._url("postgres"))
+
+    @contextmanager
+    def pooled(self, url: str) -> Iterator[str]:
+        """Yields a database's URL behind PgBouncer, whose clients share one session."""
+        program = shutil.which("pgbouncer", path=f"{os.environ['PATH']}:/usr/sbin")
+        assert program, "This test needs PgBouncer: apt-get install pgbouncer"
+        (address,) = free_addresses(1)
+        port, own_port = (x.rpartition(":")[2] for x in (self._address, address))
+        (file := self._directory / "pgbouncer.ini").write_text(
+            f"[databases]\n* = host=127.0.0.1 port={port} user={USER} password={PASSWORD}\n"
+            f"[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {own_port}\nunix_socket_dir =\n"
+            "auth_type = any\npool_mode = transaction\ndefault_pool_size = 1\n"
+        )
+        file.chmod(0o644)
+        with self._spawn(program, file.name) as process:
+            try:
+                self._wait_for(process, pooled := url.replace(self._address, address))
+                yield pooled
+            finally:
+                process.kill()
+
+    def _wait_for(self, process: subprocess.Popen[bytes], url: str) -> None:
         deadline = time.monotonic() + _START_S
-        while self._process.poll() is None and time.monotonic() < deadline:
-            with suppress(psycopg.OperationalError), psycopg.connect(self._url("postgres")):
+        while process.poll() is None and time.monotonic() < deadline:
+            with suppress(psycopg.OperationalError), psycopg.connect(url):
                 return
             time.sleep(0.1)
-        raise RuntimeError(f"PostgreSQL did not start:\n{self._log}")
+        raise RuntimeError(f"The server did not start:\n{self._log}")
 
     def kill(self) -> None:
         """Sends SIGKILL to the server and all its backends."""

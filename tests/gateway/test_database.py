@@ -125,6 +125,30 @@ def test_an_invalid_database_is_reported_without_its_password(tmp_path, monkeypa
     assert "hunter2" not in str(caught.value)
 
 
+@pytest.mark.parametrize("was_adopted", [False, True])
+def test_a_restore_refuses_another_programs_table(tmp_path, was_adopted):
+    back_up(Database(tmp_path / "old"), tmp_path / "backup")
+    if was_adopted:
+        Database(tmp_path).close()
+        sql(tmp_path, "DROP TABLE documents")
+    sql(tmp_path, "CREATE TABLE documents AS SELECT 1 AS id")
+    with pytest.raises(ConfigurationError, match="`documents` that does not belong"):
+        restore(Database(tmp_path), tmp_path / "backup")
+
+
+def test_too_old_a_sqlite_is_refused(tmp_path, monkeypatch):
+    monkeypatch.setattr(sqlite3, "sqlite_version_info", (3, 22, 0))
+    with pytest.raises(ConfigurationError, match=r"needs 3\.24"):
+        Database(tmp_path)
+
+
+def test_only_a_statement_for_postgresql_uses_returning(repository_root):
+    """RHEL 9's SQLite does not have it."""
+    files = (repository_root / "client").rglob("*.py")
+    uses = {x.name: n for x in files if (n := x.read_bytes().count(b".returning("))}
+    assert uses == {"shared_state.py": 1}
+
+
 def test_a_shared_spend_key_is_revoked_with_its_last_api_key(tmp_path):
     keys = ApiKeys(tmp_path)
     keys.make("ann", PAYER, Restrictions(regions=["eu"], rate_limit=5))

@@ -4,6 +4,7 @@ import asyncio
 import json
 import time
 from contextlib import AsyncExitStack, suppress
+from itertools import permutations
 
 import aiohttp
 import pytest
@@ -12,6 +13,7 @@ from stripe import WebhookSignature
 from tests.gateway.replica_processes import TIMEOUT_S, Replica, replica
 from tests.top_up.conftest import FLOAT, USD, Shop
 
+from tallystick import AsyncClient
 from tallystick_console import stripe_webhook
 from tallystick_console.stripe_webhook import receive
 from tallystick_gateway import ApiKeys, Gateway, Payer
@@ -19,6 +21,7 @@ from tallystick_gateway.fairness import RateLimit
 from tallystick_gateway.http.admin import TOKEN_VARIABLE
 from tallystick_gateway.logins import Login, Logins, Role
 from tallystick_gateway.settings import require_stripe_secret
+from tallystick_gateway.top_up.payments import Backlog, backlog
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 
@@ -156,6 +159,64 @@ async def test_amounts_follow_the_currency_and_an_empty_float_is_retried(shop: S
     await shop.fill(FLOAT)
     assert await deliver(shop, body) == (200, "credited")
     assert await shop.balance(ann) == 111_050_000_000
+
+
+async def test_a_fixed_credit_ignores_discounts_and_tax(shop: Shop, ann):
+    free = {"amount_total": 0, "payment_status": "no_payment_required", "payment_intent": None}
+    assert await deliver(shop, event(ann, id="cs_0", **free)) == (200, "failed")
+    assert "no fixed `credit`" in (await shop.top_ups.credits(limit=1))[0].failure
+    sell(shop, links=[LINK | {"id": "plink_0", "credit": "7"}, LINK | {"credit": "20 USD"}])
+    for n, fields in enumerate((free, {"amount_total": 1}, {"total_details": {"amount_tax": 319}})):
+        assert await deliver(shop, event(ann, id=f"cs_{n}", **fields)) == (200, "credited")
+    assert await deliver(shop, event(ann, payment_status="unpaid")) == (200, "ignored")
+    assert await shop.balance(ann) == 60 * USD
+
+
+def refund(cents: int, intent: str = "pi_1", kind: str = "charge.refunded") -> str:
+    charge = {"payment_intent": intent, "amount": 12_000}
+    if kind == "charge.refunded":
+        charge |= {"amount_refunded": cents, "refunded": cents == 12_000}
+    return json.dumps({"type": kind, "livemode": True, "data": {"object": charge}})
+
+
+async def test_a_full_refund_cancels_an_uncredited_payment_in_any_order(shop: Shop, ann):
+    for account in (ann, b""):
+        for number, order in enumerate(permutations((0, 100, 12_000))):
+            intent = f"pi_{number}{account.hex()}"
+            paid = event(account, id=f"cs_{intent}", payment_intent=intent, amount_total=12_000)
+            for cents in order:
+                await deliver(shop, refund(cents, intent) if cents else paid)
+            assert (await shop.top_ups.credits(limit=1))[0].status == "cancelled"
+    await shop.fill(FLOAT)
+    assert (await shop.top_ups.retry_pending(), await shop.balance(ann)) == (0, 0)
+
+
+@pytest.mark.parametrize(
+    ("kind", "cause"), [("sqlite", "charge.refunded"), ("postgresql", "charge.dispute.created")]
+)
+async def test_only_the_seller_releases_a_held_payment(shop: Shop, ann, cause, caplog):
+    paid = event(ann, amount_total=12_000)
+    assert await deliver(shop, paid) == (503, "")
+    assert "cs_live_1 from stripe: The payment is recorded and pending" in caplog.text
+    assert backlog(shop.database).pending_count == 1
+    assert await deliver(shop, refund(100, kind=cause)) == (200, "failed")
+    await shop.fill(FLOAT)
+    assert (await deliver(shop, paid), await shop.top_ups.retry_pending()) == ((200, "failed"), 0)
+    assert backlog(shop.database) == Backlog(0, 0, 1, 0)
+    await shop.top_ups.credit("stripe", "cs_live_1", ann, 119 * USD, "Reviewed")
+    assert await deliver(shop, refund(12_000)) == (200, "credited")
+    assert await shop.balance(ann) == 119 * USD
+
+
+async def test_a_refund_keeps_a_signed_transfer_from_being_sent(shop: Shop, ann, monkeypatch):
+    def fail(*_, **__):
+        raise TimeoutError
+
+    with monkeypatch.context() as patched:
+        patched.setattr(AsyncClient, "submit", fail)
+        assert await deliver(shop, event(ann)) == (503, "")
+    assert await deliver(shop, refund(12_000)) == (503, "")
+    assert (await shop.top_ups.retry_pending(), await shop.balance(ann)) == (0, 0)
 
 
 async def test_the_admin_api_credits_lists_and_makes_codes_and_links(shop: Shop, monkeypatch):

@@ -67,11 +67,22 @@ def layout(database: Database) -> dict[str, object]:
         found = inspect(connection)
         return {
             table: (
-                {(x["name"], str(x["type"]), x["nullable"]) for x in found.get_columns(table)},
-                {x["name"] for x in found.get_indexes(table)},
+                [x | {"type": str(x["type"])} for x in found.get_columns(table)],
+                found.get_pk_constraint(table),
+                found.get_unique_constraints(table),
+                found.get_indexes(table),
             )
             for table in found.get_table_names()
         }
+
+
+@pytest.mark.parametrize("kind", ["sqlite", pytest.param("postgresql", marks=pytest.mark.thorough)])
+def test_the_migrations_create_the_current_schema(database: Database):
+    migrated = layout(database)
+    with database.connect() as connection:
+        schema.METADATA.drop_all(connection)
+        schema.METADATA.create_all(connection)
+    assert layout(database) == migrated
 
 
 @pytest.mark.thorough

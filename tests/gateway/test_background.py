@@ -1,0 +1,49 @@
+"""Background jobs are restarted when they fail."""
+
+import asyncio
+from contextlib import AsyncExitStack, closing
+
+import pytest
+
+from tallystick_gateway import ApiKeys, background, limits
+from tallystick_gateway.errors import DatabaseUnavailable
+from tallystick_gateway.shared_state import SharedState
+
+
+@pytest.fixture(autouse=True)
+def no_pauses(monkeypatch):
+    monkeypatch.setattr(limits, "RESTART_TASK_S", 0)
+    monkeypatch.setattr(limits, "RELOAD_EVERY_S", 0)
+
+
+async def test_a_task_is_restarted_until_its_stack_closes(caplog):
+    errors = [KeyError("a secret"), asyncio.CancelledError(), DatabaseUnavailable("Gone.")]
+    running, forever = asyncio.Event(), asyncio.Future()
+
+    async def job():
+        if errors:
+            raise errors.pop()
+        running.set()
+        await forever
+
+    async with AsyncExitStack() as stack:
+        background.start(stack, job)
+        await running.wait()
+    assert forever.cancelled()
+    assert caplog.text.count("job failed, and is restarted") == 3
+    assert ("Gone." in caplog.text, "a secret" in caplog.text) == (True, False)
+
+
+def test_a_blocking_job_is_restarted_until_it_returns():
+    divisors = [1, 1, 0, 0]
+    background.supervise_blocking(lambda: 1 / divisors.pop())
+    assert divisors == [1]
+
+
+async def test_no_api_key_is_accepted_after_the_poll_has_died(tmp_path):
+    with closing(SharedState(ApiKeys(tmp_path), is_shared=False)) as state:
+        state._changes = lambda: 1 / 0
+        with pytest.raises(ZeroDivisionError):
+            await state.poll_forever()
+        with pytest.raises(DatabaseUnavailable):
+            await state.find_key("")
