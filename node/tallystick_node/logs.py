@@ -19,10 +19,10 @@ _LEVELS: Final = logging.getLevelNamesMapping()
 def configure_logs(settings: LogSettings, raft_id: int) -> None:
     """Sends log lines to stderr in the configured format, tagged with the Raft id."""
     renderers: list[structlog.typing.Processor] = (
-        # The console renderer formats tracebacks itself.
+        # The console renderer formats tracebacks itself. `repr` escapes control characters.
         [structlog.processors.format_exc_info, structlog.processors.JSONRenderer()]
         if settings.format == "json"
-        else [structlog.dev.ConsoleRenderer(colors=sys.stderr.isatty())]
+        else [structlog.dev.ConsoleRenderer(colors=sys.stderr.isatty(), repr_native_str=True)]
     )
 
     def name_node(

@@ -73,3 +73,8 @@ def test_a_frame_that_is_refused_again_and_again_is_told_once(
         (2, "ack"),
         (3, "commit"),
     ]
+
+
+def test_console_format_escapes_control_characters(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(sys.modules[__name__], "CODE", CODE + 'early.error("x", why="\\u202e")')
+    assert "\\u202e" in run("error", "console")[-1]
