@@ -8,6 +8,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 import grpc
 import pytest
@@ -267,3 +268,15 @@ async def test_a_node_hands_out_the_members_file(layout: ClusterLayout) -> None:
     async with node_at(home):
         assert list((await members_of(layout, behind=1)).steps) == list(found.steps)[1:]
         assert not (await members_of(layout, behind=2**32 - 1)).steps
+
+
+async def test_failed_write_of_the_members_file_is_retried(tmp_path, monkeypatch) -> None:
+    world, write = World(tmp_path), Mock(side_effect=[OSError("disk full"), None])
+    world.answers[3] = world.signed(3)
+    monkeypatch.setattr(MembershipProofs, "addresses", {})
+    monkeypatch.setattr(membership_proofs, "replace_file", write)
+    monkeypatch.setattr(membership_proofs, "LASTING_ALARM_S", 0)
+    task = asyncio.create_task(world.steps.run())
+    await until(lambda: write.call_count == 2 or task.done())
+    assert task.cancel()
+    world.store.close()

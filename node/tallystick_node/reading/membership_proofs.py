@@ -39,7 +39,7 @@ from tallystick_ledger.records import decode
 from tallystick_node.admin import previous_keys
 from tallystick_node.directory_sync import replace_file
 from tallystick_node.errors import DamagedLogError
-from tallystick_node.limits import MEMBERS_CHECK_S, STEP_PAGE_BYTES
+from tallystick_node.limits import LASTING_ALARM_S, MEMBERS_CHECK_S, STEP_PAGE_BYTES
 from tallystick_node.reading.proofs import NoSuchTreeError, NotReachedError, Proofs
 from tallystick_node.reading.reads import Reads
 from tallystick_node.storage import Store
@@ -81,15 +81,24 @@ class MembershipProofs:
     async def run(self) -> None:
         """Proves new membership changes and updates the members file, until cancelled."""
         await self._forget_former_keys()
+        is_new = False
         while True:
-            is_new = False
             while len(self.store.proved_steps) < len(self.store.steps) and await self.prove_next():
                 is_new = True
-            if is_new:
-                text = self.file.encode().encode()
-                await self.proofs.run(None, lambda: replace_file(self._path, text))  # noqa: B023
-                await self._forget_former_keys()
+            is_new = is_new and not await self._save()
             await asyncio.sleep(MEMBERS_CHECK_S)
+
+    async def _save(self) -> bool:
+        """Writes the members file, deletes former keys, and returns whether that worked."""
+        text = self.file.encode().encode()
+        try:
+            await self.proofs.run(None, lambda: replace_file(self._path, text))
+            await self._forget_former_keys()
+        except OSError as error:
+            _log.error("failed to write the members file", why=str(error))
+            await asyncio.sleep(LASTING_ALARM_S)
+            return False
+        return True
 
     async def _forget_former_keys(self) -> None:
         proved = self.history.newest
