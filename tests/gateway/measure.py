@@ -58,6 +58,7 @@ class Server:
     keys: list[str]
     models: list[str] = field(default_factory=lambda: ["m"])
     process: psutil.Popen | None = None
+    calls: int = 0
 
     @property
     def family(self) -> list[psutil.Process]:
@@ -111,6 +112,7 @@ class Server:
         async with self._session() as session:
             await asyncio.gather(*(caller() for _ in range(CALLERS)))
         elapsed = time.monotonic() - began
+        self.calls += len(latencies)
         await asyncio.sleep(0.1)  # for the last charges
         return {
             "processor ms": 1000 * (self.processor_s - before) / len(latencies),
