@@ -57,7 +57,7 @@ Found = AsyncIterator[tuple[Kind, Expiry]]
 async def of_gateway(service: Service) -> Found:
     """Yields the gateway's own keys, its providers' keys and mandates, zones, and the float."""
     client, settings, own = service.holds.client, service.settings, service.catalog.own
-    for file in filter(None, (settings.key, own.quotes and settings.price_key)):
+    for file in filter(None, (settings.key, settings.price_key if own.quotes else None)):
         signer = client.signer if file == settings.key else _load(service, file)
         yield Kind.GATEWAY_KEY, await _key(service, signer, client.signer, str(settings.file(file)))
     for zone in filter(None, await client.rows.get(ZoneRow, expiries.zone_ids(client.ledger_id))):

@@ -144,7 +144,7 @@ def renew_commission(
         raise InvalidArgument(f"{file.name} pays no commission, so there is nothing to renew.")
     old = fee_mandates(client.mandates(signer=owner), account.account, card.row.card)
     if old and not cap:
-        amount = max(old, key=lambda each: each.created_at_ns).cap
+        amount: int = max(old, key=lambda each: each.created_at_ns).cap
     else:
         unit = client.write_amount(0, account.unit).partition(" ")[2]
         amount = client.read_amount(f"{(cap or _MAX_COMMISSION).removesuffix(unit)} {unit}")

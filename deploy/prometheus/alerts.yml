@@ -176,6 +176,57 @@ groups:
         annotations:
           summary: A hub has stopped routing to a provider because of its arrears.
           runbook: docs/operations/monitoring.md#commission-in-arrears
+      - alert: TallystickGatewayRenewalDue
+        expr: max by (job, kind) (tallystick_gateway_renewals_due) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Something that a gateway depends on expires or runs out soon.
+          runbook: docs/operations/monitoring.md#renewal-due
+      - alert: TallystickGatewayRenewalUrgent
+        expr: |
+          min by (job, kind) (tallystick_gateway_expiry_seconds_left{kind=~"commission|gateway_key|zone|float"}) < 3 * 86400
+          or min by (job, kind) (tallystick_gateway_amount_left_ratio{kind=~"commission|gateway_key|zone|float"}) < 0.05
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: A gateway is about to stop selling or crediting top-ups.
+          runbook: docs/operations/monitoring.md#renewal-due
+      - alert: TallystickGatewayCheckFailing
+        expr: max by (job) (tallystick_gateway_checks_failing) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: A gateway cannot check its expiries or top-ups.
+          runbook: docs/operations/monitoring.md#renewal-due
+      - alert: TallystickGatewayTopUpPending
+        expr: max by (job) (tallystick_gateway_top_up_wait_seconds) > 300
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: A customer has paid, and is still waiting for the credit.
+          runbook: docs/operations/monitoring.md#top-ups-stuck
+      - alert: TallystickGatewayTopUpFailed
+        expr: max by (job) (tallystick_gateway_top_ups_failed) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: A top-up has failed, or is held for review.
+          runbook: docs/operations/monitoring.md#top-ups-stuck
+      - alert: TallystickGatewayProviderRemoved
+        expr: max by (job) (tallystick_gateway_providers_removed) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: A hub has removed a provider that overcharged or revoked its key.
+          runbook: docs/operations/monitoring.md#provider-removed
+      - alert: TallystickGatewayLedgerRestored
+        expr: time() - max by (job) (tallystick_gateway_restore_timestamp_seconds > 0) < 4 * 86400
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The ledger was restored from a backup, so some calls may be unpaid.
+          runbook: docs/operations/monitoring.md#ledger-restored
   - name: tallystick-bridges
     rules:
       - alert: TallystickBridgeDown

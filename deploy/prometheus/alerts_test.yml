@@ -401,6 +401,114 @@ tests:
             exp_annotations:
               summary: A hub has stopped routing to a provider because of its arrears.
               runbook: docs/operations/monitoring.md#commission-in-arrears
+  - name: TallystickGatewayRenewalDue
+    interval: 1m
+    input_series:
+      - series: 'tallystick_gateway_renewals_due{job="tallystick-gateway", instance="a", kind="mandate"}'
+        values: 0x9 2x20
+      - series: 'tallystick_gateway_renewals_due{job="tallystick-gateway", instance="a", kind="zone"}'
+        values: 0x30
+    alert_rule_test:
+      - {alertname: TallystickGatewayRenewalDue, eval_time: 14m}
+      - alertname: TallystickGatewayRenewalDue
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: tallystick-gateway, kind: mandate}
+            exp_annotations:
+              summary: Something that a gateway depends on expires or runs out soon.
+              runbook: docs/operations/monitoring.md#renewal-due
+  - name: TallystickGatewayRenewalUrgent
+    interval: 1m
+    input_series:
+      - series: 'tallystick_gateway_expiry_seconds_left{job="tallystick-gateway", instance="a", kind="commission"}'
+        values: 300000x9 200000x20
+      - series: 'tallystick_gateway_amount_left_ratio{job="tallystick-gateway", instance="a", kind="float"}'
+        values: 0.2x9 0.04x20
+      - series: 'tallystick_gateway_expiry_seconds_left{job="tallystick-gateway", instance="a", kind="mandate"}'
+        values: 0x30
+    alert_rule_test:
+      - {alertname: TallystickGatewayRenewalUrgent, eval_time: 14m}
+      - alertname: TallystickGatewayRenewalUrgent
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: tallystick-gateway, kind: commission}
+            exp_annotations:
+              summary: A gateway is about to stop selling or crediting top-ups.
+              runbook: docs/operations/monitoring.md#renewal-due
+          - exp_labels: {severity: critical, job: tallystick-gateway, kind: float}
+            exp_annotations:
+              summary: A gateway is about to stop selling or crediting top-ups.
+              runbook: docs/operations/monitoring.md#renewal-due
+  - name: TallystickGatewayCheckFailing
+    interval: 1m
+    input_series:
+      - series: 'tallystick_gateway_checks_failing{job="tallystick-gateway", instance="a"}'
+        values: 0x9 1x20
+    alert_rule_test:
+      - {alertname: TallystickGatewayCheckFailing, eval_time: 14m}
+      - alertname: TallystickGatewayCheckFailing
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: tallystick-gateway}
+            exp_annotations:
+              summary: A gateway cannot check its expiries or top-ups.
+              runbook: docs/operations/monitoring.md#renewal-due
+  - name: TallystickGatewayTopUpPending
+    interval: 1m
+    input_series:
+      - series: 'tallystick_gateway_top_up_wait_seconds{job="tallystick-gateway", instance="a"}'
+        values: 20x9 400x20
+    alert_rule_test:
+      - {alertname: TallystickGatewayTopUpPending, eval_time: 14m}
+      - alertname: TallystickGatewayTopUpPending
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: tallystick-gateway}
+            exp_annotations:
+              summary: A customer has paid, and is still waiting for the credit.
+              runbook: docs/operations/monitoring.md#top-ups-stuck
+  - name: TallystickGatewayTopUpFailed
+    interval: 1m
+    input_series:
+      - series: 'tallystick_gateway_top_ups_failed{job="tallystick-gateway", instance="a"}'
+        values: 0x9 1x20
+    alert_rule_test:
+      - {alertname: TallystickGatewayTopUpFailed, eval_time: 14m}
+      - alertname: TallystickGatewayTopUpFailed
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: tallystick-gateway}
+            exp_annotations:
+              summary: A top-up has failed, or is held for review.
+              runbook: docs/operations/monitoring.md#top-ups-stuck
+  - name: TallystickGatewayProviderRemoved
+    interval: 1m
+    input_series:
+      - series: 'tallystick_gateway_providers_removed{job="tallystick-gateway", instance="a"}'
+        values: 0x9 1x20
+    alert_rule_test:
+      - {alertname: TallystickGatewayProviderRemoved, eval_time: 14m}
+      - alertname: TallystickGatewayProviderRemoved
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: tallystick-gateway}
+            exp_annotations:
+              summary: A hub has removed a provider that overcharged or revoked its key.
+              runbook: docs/operations/monitoring.md#provider-removed
+  - name: TallystickGatewayLedgerRestored
+    interval: 1m
+    input_series:
+      - series: 'tallystick_gateway_restore_timestamp_seconds{job="tallystick-gateway", instance="a"}'
+        values: 0x9 500x20
+    alert_rule_test:
+      - {alertname: TallystickGatewayLedgerRestored, eval_time: 14m}
+      - alertname: TallystickGatewayLedgerRestored
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: tallystick-gateway}
+            exp_annotations:
+              summary: The ledger was restored from a backup, so some calls may be unpaid.
+              runbook: docs/operations/monitoring.md#ledger-restored
   - name: TallystickBridgeDown
     interval: 30s
     input_series:
