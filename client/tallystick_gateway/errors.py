@@ -48,6 +48,7 @@ __all__ = [
     "UpstreamError",
     "invalid_request",
     "log_bug",
+    "log_failure",
     "malformed_response",
 ]
 
@@ -75,7 +76,7 @@ class CreditPending(TallystickError):  # noqa: N818 - as above
 
     code = "CREDIT_PENDING"
     retryable = True
-    default_advice = "A running console completes it. It is also safe to repeat the request."
+    default_advice = "A running gateway completes it. It is also safe to repeat the request."
 
 
 class FloatExhausted(CreditPending):
@@ -164,7 +165,12 @@ class PaymentRefused(TallystickError):  # noqa: N818 - as above
 
 
 class ApiError(TallystickError):
-    """An HTTP error response for a client. `param` is the request field that caused it, if any."""
+    """An HTTP error response for a client. `param` is the request field that caused it, if any.
+
+    `reason` is for the log only.
+    """
+
+    reason = ""
 
     def __init__(
         self,
@@ -193,16 +199,21 @@ class ApiError(TallystickError):
 
 
 class UpstreamError(ApiError):
-    """The model server refused or failed a call. `is_refusal` if its own status was 4xx."""
+    """The model server refused or failed a call. `is_refusal` if its own status was 4xx.
 
-    is_refusal = False
+    `is_denial` if the seller's account at the vendor is at fault, and `needs_other_account` if the
+    request has content that another account has encrypted or signed.
+    """
+
+    is_refusal = is_denial = needs_other_account = False
 
     @property
     def is_about_request(self) -> bool:
         """Whether the request is at fault, so that another server would refuse it too. Another one
         may have a longer context.
         """
-        return self.status in {400, 413, 422} and self.code != "context_length_exceeded"
+        may_differ = self.needs_other_account or self.code == "context_length_exceeded"
+        return self.status in {400, 413, 422} and not may_differ
 
 
 def invalid_request(param: str | None, message: str, code: str = "invalid_value") -> ApiError:
@@ -213,9 +224,20 @@ def malformed_response() -> UpstreamError:
     return UpstreamError(502, "bad_upstream", "The model server's response is malformed.")
 
 
+def log_failure(error: ApiError, subject: str) -> None:
+    """Logs why a request gets a 5xx error. Such errors never quote a model server."""
+    if error.status >= 500:
+        cause = error.__cause__ if isinstance(error.__cause__, TallystickError) else ""
+        reason = f"{error.message} {error.reason or cause}".strip()
+        logger = logging.getLogger("tallystick.gateway")
+        logger.warning("%r failed with %d %s: %s", subject[:100], error.status, error.code, reason)
+
+
 def log_bug(error: Exception) -> None:
     """Logs an unexpected error's type and traceback, but not its message, which could contain a
     prompt or a secret.
     """
+    for each in error.exceptions if isinstance(error, ExceptionGroup) else ():
+        log_bug(each)
     frames = "".join(traceback.format_tb(error.__traceback__))
     logging.getLogger("tallystick.gateway").error("Unexpected %s\n%s", type(error).__name__, frames)

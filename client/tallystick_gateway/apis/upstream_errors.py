@@ -1,8 +1,8 @@
 """Converts a model server's errors to errors for the client, keeping their meaning and removing
 secrets.
 
-Errors about the request keep their status, code and message. Errors about the provider's own key or
-credit become a plain 502, because the client can do nothing about them and must not see them.
+Errors about the request keep their status, code and message. Errors about the provider's account
+at a vendor become a plain 502, because the client can do nothing about them and must not see them.
 """
 
 import re
@@ -21,8 +21,31 @@ _CONTEXT: Final = re.compile(
 )
 _INPUT_TOO_LARGE: Final = re.compile(r"input \([0-9]+ tokens\) is too large to process[\w .():]*")
 _ABOUT_PROVIDER: Final = frozenset({401, 402, 403, 407})
-_PROVIDER_CODES: Final = frozenset(
-    {"insufficient_quota", "invalid_api_key", "billing_error", "Arrearage"}
+# Vendors also report problems of an account with status 400, 413, 422 or 429, or inside a stream.
+_ACCOUNT_CODE: Final = re.compile(
+    r"billing|arrearage|overdue|insufficient_(user_)?(quota|balance|credit|fund)|current_quota"
+    r"|api_?key|budget_exceeded|(account|organization|subscription)_|access_?(denied|terminated)"
+    r"|unsupported_country|failed_precondition|payment_required|terms_required|blocked_api_access",
+    re.IGNORECASE,
+)
+# Phrases and not single words, because an error can quote the request.
+_ACCOUNT_MESSAGE: Final = re.compile(
+    r"credit balance|balance is (too low|insufficient)|plans? (&|and) billing|good standing"
+    r"|(insufficient|not enough|out of|purchase|more) (account )?(balance|credits?|funds|quota)\b"
+    r"|(usage|spend|spending|billing hard) limit|(current|free tier) quota|quota (is )?ex[ch]"
+    r"|budget has been exceeded|(enable|requires) billing|billing (is not|account)|extra usage"
+    r"|(your|this|in|for) (organization|workspace|subscription)\b|\borg[-_][a-z0-9]{20}"
+    r"|(account|organization|project) (has been|is|was) (disabled|suspended|deactivated|not )"
+    r"|(invalid|incorrect) (x-)?api.key|api key (is )?(not valid|not found|invalid|expired)"
+    r"|location is not supported|unsupported countr|have access to (the |this )?model"
+    r"|余额不足|额度不足|欠费",
+    re.IGNORECASE,
+)
+_ENCRYPTED: Final = re.compile(r"invalid_encrypted_content|encrypted.content.{0,200}could not be")
+_SIGNED: Final = re.compile(
+    r"invalid `?(signature|data)`? in `?(redacted_)?thinking"
+    r"|(corrupted|invalid) thought.signature|thought.signature is not valid",
+    re.IGNORECASE,
 )
 _BUSY: Final = frozenset({429, 503, 529})
 # For errors inside a stream, which have no status of their own.
@@ -60,19 +83,17 @@ def upstream_error(
 def _convert(route: Route, model: str, body: Json, status: int, retry_after: str) -> UpstreamError:
     error = as_object(body.get("error")) or body
     texts = (error.get("message"), body.get("error"), body.get("detail"))
-    message = next((each for each in texts if type(each) is str), "")
+    message = next((each for each in texts if type(each) is str), "")[: limits.MAX_ERROR_BYTES]
     code, kind, param = (_name(route, error.get(name)) for name in ("code", "type", "param"))
+    raw = str(as_object(error.get("metadata")).get("raw"))  # OpenRouter wraps a vendor's error
+    names = f"{code} {kind} {_name(route, error.get('status'))}"
+    if found := _account_error(status, names, f"{message} {raw[: limits.MAX_ERROR_BYTES]}"):
+        return found
     is_context = _CONTEXT.search(f"{code} {kind} {message}")
     is_about_request = status < 500 and (status or _CONTEXT.search(f"{code} {kind}"))
     if not is_about_request and not _INPUT_TOO_LARGE.fullmatch(message):
         message = ""  # it can quote the output, which a failed call does not pay for
     status, message = status or 500, _redacted(route, model, message)
-    if status in _ABOUT_PROVIDER or {code, kind} & _PROVIDER_CODES:
-        return UpstreamError(
-            502,
-            "upstream_unavailable",
-            "The model server denied the gateway access (authentication, permission or billing).",
-        )
     if status in _BUSY:
         headers = {"Retry-After": retry_after if _RETRY_AFTER.fullmatch(retry_after) else "1"}
         return UpstreamError(status, code or "upstream_busy", "The model is busy.", headers=headers)
@@ -85,10 +106,34 @@ def _convert(route: Route, model: str, body: Json, status: int, retry_after: str
     if 400 <= status < 500 and status != 408:
         message = message or "The model server refused the request."
         return UpstreamError(status, code or "refused_upstream", message, param=param)
-    message = f"The model server failed: {message}" if message else "The model server failed."
+    message = "The model server failed."
     headers = {"Retry-After": retry_after} if _RETRY_AFTER.fullmatch(retry_after) else {}
     status = 504 if status in {408, 504} else 502
     return UpstreamError(status, code or "upstream_unavailable", message, headers=headers)
+
+
+def _account_error(status: int, names: str, message: str) -> UpstreamError | None:
+    """Returns the client's error if another account at the vendor might serve the request."""
+    if _ENCRYPTED.search(f"{names} {message}"):
+        text = "The encrypted content could not be verified. Remove the items that have it."
+        error = UpstreamError(400, "invalid_encrypted_content", text)
+        error.needs_other_account = True
+    elif _SIGNED.search(message):
+        text = "Invalid `signature` in `thinking` block. Remove the earlier turns' thinking."
+        error = UpstreamError(400, "refused_upstream", text)
+        error.needs_other_account = True
+    elif (
+        status in _ABOUT_PROVIDER
+        or _ACCOUNT_CODE.search(names)
+        or (status not in _BUSY and "rate_limit" in names)
+        or (status not in _BUSY and _ACCOUNT_MESSAGE.search(message))
+    ):
+        text = "The model server denied the gateway access (authentication, permission or billing)."
+        error = UpstreamError(502, "upstream_unavailable", text)
+        error.is_denial = True
+    else:
+        return None
+    return error
 
 
 def broke_off() -> UpstreamError:
