@@ -7,11 +7,12 @@ import time
 import types
 from collections import Counter, deque
 from collections.abc import Callable, Coroutine, Generator, Hashable, Iterator
-from contextlib import closing, contextmanager
-from functools import partial
+from contextlib import contextmanager
 from typing import Any, Final, TypeVar, cast
+from weakref import WeakValueDictionary
 
 from tallystick_gateway import limits, refusals
+from tallystick_gateway.memory import MemoryBudget
 
 _MINUTE_S: Final = 60.0
 _LAG_SAMPLES: Final = 3
@@ -76,19 +77,38 @@ class RateLimit:
 
 
 class ParseBudget:
-    """Delays a caller if parsing its requests takes more than its allowed share of the event loop's
-    time.
+    """Delays a party whose requests or responses take more than its share of the event loop's time.
+
+    The share shrinks with the number of parties that are waiting, which bounds their total.
     """
 
     def __init__(self) -> None:
         self._ready_at: dict[str, float] = {}
+        self._queues: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
+        self._latest_caller: str | None = None
+        self._shared_until = 0.0
 
-    async def wait(self, caller: str) -> None:
-        """Waits until the caller may use more parsing time. Enter the `spend` context manager
-        immediately afterwards.
-        """
-        while (wait_s := self._ready_at.get(caller, 0.0) - time.monotonic()) > 0:  # noqa: ASYNC110
-            await asyncio.sleep(wait_s)
+    @property
+    def has_sole_caller(self) -> bool:
+        return self._latest_caller is not None and time.monotonic() >= self._shared_until
+
+    def note_caller(self, caller: str) -> None:
+        if self._latest_caller not in {None, caller}:
+            self._shared_until = time.monotonic() + limits.SOLE_CALLER_S
+        self._latest_caller = caller
+
+    async def wait(self, party: str, *others: str) -> None:
+        """Waits until all these parties may use more time. Do the work immediately afterwards."""
+        if not any(x in self._queues or self._wait_s(x) > 0 for x in (party, *others)):
+            return
+        async with self._queues.setdefault(party, asyncio.Lock()):
+            while (wait_s := self._wait_s(party)) > 0:  # noqa: ASYNC110
+                await asyncio.sleep(wait_s + limits.BULK_STEP_S)
+            if others:
+                await self.wait(*others)
+
+    def _wait_s(self, party: str) -> float:
+        return self._ready_at.get(party, 0.0) - time.monotonic()
 
     @contextmanager
     def spend(self, caller: str) -> Iterator[None]:
@@ -99,20 +119,50 @@ class ParseBudget:
         finally:
             self.charge(caller, time.thread_time() - started)
 
-    async def run(self, caller: str, work: Coroutine[Any, Any, _T]) -> _T:
-        """Runs a coroutine when the caller's budget allows, and deducts its CPU time."""
-        with closing(work):
-            await self.wait(caller)
-            return await timed(work, partial(self.charge, caller))
-
     def charge(self, caller: str, cpu_s: float) -> None:
         earliest = time.monotonic() - limits.PARSE_BURST_S
-        cost_s = cpu_s / limits.PARSE_SHARE
+        parties = len(self._queues) + (caller not in self._queues)
+        cost_s = cpu_s / min(limits.PARSE_SHARE, limits.TOTAL_PARSE_SHARE / parties)
         self._ready_at[caller] = max(self._ready_at.get(caller, 0.0), earliest) + cost_s
 
 
+class Share:
+    """One call's access to the budgets for responses.
+
+    A joined provider may use more than a caller, so that no caller can use up a provider's budget.
+    """
+
+    def __init__(
+        self, memory: MemoryBudget, parsing: ParseBudget, caller: str, provider: str = ""
+    ) -> None:
+        self.memory = memory
+        self.weights = {f"responses to {caller}": 1} | ({f"from {provider}": 2} if provider else {})
+        self._parsing = parsing
+        self._is_bulk = self._was_slow = False
+
+    async def run(self, work: Coroutine[Any, Any, _T]) -> _T:
+        """Runs a coroutine, and charges those of its steps that are slow or follow a large read."""
+        return await _timed(work, self._charge)
+
+    async def wait(self, size_bytes: int) -> None:
+        """Waits until so many bytes may be processed."""
+        if size_bytes >= limits.BULK_BYTES or self._was_slow:
+            await asyncio.sleep(0)  # ends the step, so that it is charged
+            await self._parsing.wait(*self.weights)
+            self._is_bulk, self._was_slow = True, False
+
+    def _charge(self, cpu_s: float) -> None:
+        is_slow = cpu_s > limits.BULK_STEP_S
+        if is_slow or self._is_bulk:
+            self._is_bulk, self._was_slow = False, is_slow
+            if self._parsing.has_sole_caller:
+                cpu_s *= limits.PARSE_SHARE / limits.SOLE_CALLER_SHARE
+            for party, weight in self.weights.items():
+                self._parsing.charge(party, cpu_s / weight)
+
+
 @types.coroutine
-def timed(
+def _timed(
     work: Coroutine[Any, Any, _T], on_step: Callable[[float], None]
 ) -> Generator[Any, None, _T]:
     """Awaits a coroutine, and reports the CPU time of each step between two suspensions."""

@@ -88,6 +88,13 @@ def overloaded() -> ApiError:
     return rate_limited("The gateway is overloaded. Retry in a moment.", code="gateway_overloaded")
 
 
+def too_many_bytes() -> ApiError:
+    return rate_limited(
+        "Your running requests take too much of the gateway's memory. Retry when they finish.",
+        code="too_many_bytes",
+    )
+
+
 def ledger_unreachable() -> ApiError:
     message = "Payments are not available at the moment."
     return ApiError(503, "payments_unavailable", message, headers=_RETRY_SOON)

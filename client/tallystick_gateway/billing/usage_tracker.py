@@ -25,7 +25,7 @@ from tallystick import CaptureSource, Meter, Usage
 from tallystick.prices._server_usage import Counts, read_usage
 from tallystick_gateway import limits
 from tallystick_gateway.billing.hold_journal import Used
-from tallystick_gateway.json_codec import Json, utf8_size
+from tallystick_gateway.json_codec import Json, as_object
 
 
 def estimate_output(chunks: int, size_bytes: int) -> int:
@@ -39,24 +39,28 @@ def estimate_output(chunks: int, size_bytes: int) -> int:
 
 @dataclass(slots=True)
 class _Count:
-    """The output text of one choice or of all choices, chunk by chunk, with the model server's
-    latest token counts for it.
+    """The output of one choice or of all choices, with the model server's latest counts for it.
 
-    `reported` has the report's output meters, and the `covered_` fields say how much of `texts` it
-    covers.
+    `reported` has the report's output meters, which cover `covered_chunks`. `uncounted` is the text
+    since then in UTF-8, and `first_words` the number of words in the first chunk.
     """
 
-    texts: list[str] = field(default_factory=list)
+    uncounted: bytearray = field(default_factory=bytearray)
+    chunks: int = 0
+    first_words: int = 0
     size_bytes: int = 0
     reported: Counts = field(default_factory=dict)
     reported_tokens: int = 0
     covered_chunks: int = 0
-    covered_bytes: int = 0
+
+    def add(self, data: bytes) -> None:
+        self.uncounted += data
+        self.chunks += 1
+        self.size_bytes += len(data)
 
     @property
     def estimated_tokens(self) -> int:
-        chunks = len(self.texts) - self.covered_chunks
-        return estimate_output(chunks, self.size_bytes - self.covered_bytes)
+        return estimate_output(self.chunks - self.covered_chunks, len(self.uncounted))
 
     @property
     def tokens(self) -> int:
@@ -72,7 +76,7 @@ class _Count:
             and tokens * limits.MAX_BYTES_PER_TOKEN >= self.size_bytes
         ):
             self.reported, self.reported_tokens = counts, tokens
-            self.covered_chunks, self.covered_bytes = len(self.texts), self.size_bytes
+            self.covered_chunks, self.uncounted = self.chunks, bytearray()
 
 
 class UsageTracker:
@@ -81,6 +85,8 @@ class UsageTracker:
     Attributes:
         prompt: The server's count of the prompt; None until it has reported one.
         prompt_tokens: The sum of `prompt`, or an estimate until then.
+        max_prompt_tokens: The largest count of the prompt that is believed.
+        knows_cache_hit: Whether the server has said how much of the prompt was cached.
         usages: How many usage objects have arrived.
         chunks: How many chunks with output have arrived.
         unknown_fields: Usage fields that the reader did not know.
@@ -107,8 +113,9 @@ class UsageTracker:
         self.prompt: Counts | None = None
         self.prompt_tokens = prompt_estimate
         self.usages = self.chunks = 0
+        self.knows_cache_hit = False
         self.unknown_fields: set[str] = set()
-        self._max_prompt = 2 * prompt_bound + limits.MAX_OVERRUN_TOKENS
+        self.max_prompt_tokens = 2 * prompt_bound + limits.MAX_OVERRUN_TOKENS
         self._max_output = output_bound + limits.MAX_OVERRUN_TOKENS
         self._choice_count = choices
         self._prompt_count = prompts
@@ -125,13 +132,13 @@ class UsageTracker:
         if self._is_frozen:
             self._has_skipped = True
             return
-        size = utf8_size(text)
-        self._total.texts.append(text)
-        self._total.size_bytes += size
+        data = text.encode("utf-8", "surrogatepass")
+        self._total.add(data)
         if self._choice_count > 1:
             count = self._choice(choice)
-            count.texts.append(text)
-            count.size_bytes += size
+            if not count.chunks:
+                count.first_words = len(text.split(maxsplit=limits.MAX_OVERRUN_TOKENS))
+            count.add(data)
 
     def finish_choice(self, choice: int) -> None:
         if choice not in self._finished and len(self._finished) < self._choice_count:
@@ -147,7 +154,7 @@ class UsageTracker:
         report = read_usage(usage, excludes_cache=excludes_cache)
         self.unknown_fields.update(report.unknown_fields)
         prompt, output = report.prompt, report.output
-        if prompt is not None and not 0 < sum(prompt.values()) <= self._max_prompt:
+        if prompt is not None and not 0 < sum(prompt.values()) <= self.max_prompt_tokens:
             prompt = None
         if output is not None and sum(output.values()) > self._max_output:
             output = None
@@ -158,6 +165,8 @@ class UsageTracker:
             self._has_skipped = False
         if prompt is not None:
             self._add_prompt(prompt, choice)
+            if self.prompt is not None and not self.knows_cache_hit:
+                self.knows_cache_hit = _mentions_cache(usage)
 
     def freeze(self) -> None:
         """Stops estimating tokens for further output, which the client will not receive. Later
@@ -177,6 +186,20 @@ class UsageTracker:
         if self._is_per_choice is False or not self._reports:
             return self._total.tokens
         return sum(each.tokens for each in self._reading())
+
+    @property
+    def unseen_tokens(self) -> int:
+        """By how much the output tokens exceed an estimate from the text."""
+        return self.output_tokens - estimate_output(self._total.chunks, self._total.size_bytes)
+
+    @property
+    def uncounted_bytes(self) -> int:
+        by_choice = sum(len(each.uncounted) for each in self._choices.values())
+        return max(len(self._total.uncounted), by_choice)
+
+    def retained(self) -> list[object]:
+        """Returns what can grow with the response."""
+        return [self.unknown_fields, *(x.uncounted for x in (self._total, *self._choices.values()))]
 
     @property
     def is_runaway(self) -> bool:
@@ -202,7 +225,7 @@ class UsageTracker:
     def uncounted_texts(self) -> list[str]:
         """Returns, for each choice, the output text that the model server has not yet counted."""
         counts = self._reading() if self._reports else self._choices.values() or [self._total]
-        return [text for each in counts if (text := "".join(each.texts[each.covered_chunks :]))]
+        return [x.uncounted.decode("utf-8", "surrogatepass") for x in counts if x.uncounted]
 
     def used(self, prompt_tokens: int | None = None, uncounted_tokens: int | None = None) -> Used:
         """Returns the usage so far. The optional arguments give better estimates for tokens that
@@ -210,13 +233,16 @@ class UsageTracker:
 
         `uncounted_tokens` is for `uncounted_texts`.
         """
+        prompt = self.prompt or {Meter.INPUT: prompt_tokens or self.prompt_tokens}
+        source = CaptureSource.PROVIDER_REPORTED if self.is_exact else CaptureSource.GATEWAY_COUNTED
+        return Used(Usage(_sum([prompt, self.output(uncounted_tokens)])), source)
+
+    def output(self, uncounted_tokens: int | None) -> Counts:
+        """Returns the output's part of `used`."""
         reading = self._reading()
         if uncounted_tokens is None:
             uncounted_tokens = sum(each.estimated_tokens for each in reading)
-        prompt = self.prompt or {Meter.INPUT: prompt_tokens or self.prompt_tokens}
-        counts = _sum([prompt, {Meter.OUTPUT: uncounted_tokens}, *(x.reported for x in reading)])
-        source = CaptureSource.PROVIDER_REPORTED if self.is_exact else CaptureSource.GATEWAY_COUNTED
-        return Used(Usage(counts), source)
+        return _sum([{Meter.OUTPUT: uncounted_tokens}, *(x.reported for x in reading)])
 
     def prompt_only(self, prompt_tokens: int | None = None) -> Used:
         """Returns the usage of a call whose client disconnected before any output."""
@@ -241,7 +267,7 @@ class UsageTracker:
         if choice is not None:
             count = self._choice(choice)
             # A total of all choices would have risen with this choice's new output.
-            has_grown = len(count.texts) > count.covered_chunks
+            has_grown = count.chunks > count.covered_chunks
             is_own_count = is_attached and has_grown and tokens <= self._total.reported_tokens
             count.report(output)
         is_first_of_its_kind = (self._reports if is_attached else self._unattached_reports) == 1
@@ -250,7 +276,7 @@ class UsageTracker:
         elif is_first_of_its_kind and finished >= max(1, len(self._choices)):
             # No text has more words than tokens. Without a stream, llama.cpp counts one choice.
             # A stream can carry text twice, first as logprobs, so only a first chunk counts.
-            words = sum(len("".join(each.texts[:1]).split()) for each in self._choices.values())
+            words = sum(each.first_words for each in self._choices.values())
             self._is_per_choice = len(self._choices) > 1 and words > tokens * 5 // 4
         elif self._is_per_choice is False:
             self._is_per_choice = None
@@ -281,9 +307,15 @@ class UsageTracker:
         by_choice = [*self._choices.values()] or [self._total]
         if self._is_per_choice:
             return by_choice
-        observed = estimate_output(len(self._total.texts), self._total.size_bytes)
+        observed = estimate_output(self._total.chunks, self._total.size_bytes)
         distance = abs(sum(each.tokens for each in by_choice) - observed)
         return by_choice if distance < abs(self._total.tokens - observed) else [self._total]
+
+
+def _mentions_cache(usage: Json) -> bool:
+    """Whether a usage has a count about the cache, even 0. vLLM sends one only at the end."""
+    parts = [usage, *map(as_object, usage.values())]
+    return any("cache" in name and type(x) is int for part in parts for name, x in part.items())
 
 
 def _sum(parts: Iterable[Counts]) -> Counts:
