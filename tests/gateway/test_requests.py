@@ -84,7 +84,7 @@ def test_other_fields_are_dropped_and_named(api, fields, dropped):
         (CHAT, {"service_tier": "priority"}, "service_tier"),
         (CHAT, {"modalities": ["text", "audio"]}, "modalities"),
         (CHAT, {"tools": [{"type": "web_search"}], "tool_choice": "required"}, "tool_choice"),
-        (CHAT, {"messages": user({"type": "file", "file": {}})}, "messages[].content[]"),
+        (CHAT, {"messages": user({"type": "input_audio"})}, "messages[].content[]"),
         (CHAT, {"messages": user({"type": {}})}, "messages[].content[]"),
         (CHAT, {"messages": [{"role": [], "content": "x"}]}, "messages[]"),
         (CHAT, {"messages": []}, "messages"),

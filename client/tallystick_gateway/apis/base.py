@@ -4,7 +4,7 @@ response.
 
 import re
 from abc import ABC, abstractmethod
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, ClassVar, Final
 
@@ -16,7 +16,15 @@ from tallystick_gateway.apis.request_allowlist import Builder, Rule, Schema
 from tallystick_gateway.apis.sse import KEEP_ALIVE
 from tallystick_gateway.billing.usage_tracker import UsageTracker
 from tallystick_gateway.errors import ApiError, invalid_request, malformed_response
-from tallystick_gateway.json_codec import Json, Verbatim, as_object, dumps, objects_in
+from tallystick_gateway.fairness import Share
+from tallystick_gateway.json_codec import (
+    Json,
+    Verbatim,
+    as_object,
+    dumps,
+    objects_in,
+    parse_response,
+)
 from tallystick_gateway.settings import Route
 
 # Servers know the output cap and the number of choices under these names.
@@ -111,7 +119,7 @@ class Request:
         route: The route.
         fields: The upstream request, without the cap and the streaming options.
         prompt: What the fields contain.
-        size_bytes: The size of all that is forwarded, without images.
+        size_bytes: The size of all that is forwarded, without images and PDFs.
         cap: The most output tokens of one choice; 0 for an API without output.
         is_cap_added: Whether the gateway chose the cap, and may therefore lower it.
         thinking_tokens: What each choice may spend on thinking beyond the cap.
@@ -123,6 +131,7 @@ class Request:
         headers: Headers to forward.
         asked_cap: The cap that the client set, even if the route allows less; 0 for none.
         id: The hold's id in hexadecimal, once there is one. It is sent upstream as the request id.
+        share: The budgets for its responses.
     """
 
     api: "Api"
@@ -142,6 +151,7 @@ class Request:
     headers: dict[str, str] = field(default_factory=dict)
     asked_cap: int = 0
     id: str = ""
+    share: Share | None = None
 
     @property
     def output_bound(self) -> int:
@@ -152,11 +162,13 @@ class Request:
         """Returns an upper bound on the prompt's tokens. Without `content_tokens`, assumes one
         token per byte.
         """
+        files = self.route.file_tokens if self.prompt.files else 0
         return (
             (self.size_bytes if content_tokens is None else content_tokens)
             + limits.TEMPLATE_TOKENS
             + limits.MESSAGE_TOKENS * self.prompt.messages
             + self.route.image_tokens * self.prompt.images
+            + min(files, self.route.context_length or files)
         )
 
     def prompt_estimate(self, content_tokens: int | None = None) -> int:
@@ -167,7 +179,7 @@ class Request:
         if content_tokens is None:
             size = prompt.text_bytes + prompt.label_bytes + len(self.extras_json)
             content_tokens = int(size / limits.PROMPT_BYTES_PER_TOKEN)
-        images = prompt.images * min(self.route.image_tokens, limits.IMAGE_TOKENS)
+        images = (prompt.images + prompt.files) * min(self.route.image_tokens, limits.IMAGE_TOKENS)
         return max(1, content_tokens + prompt.tokens + images)
 
     @property
@@ -254,7 +266,7 @@ class Api(ABC):
             request.choices = max([1, *filter(None, counts)])
             _check_tool_choice(given, builder, fields)
         self.complete(request, given)
-        request.size_bytes += len(dumps(fields)) - builder.image_bytes
+        request.size_bytes += len(dumps(fields)) - builder.media_bytes
         return request
 
     def complete(self, request: Request, given: Json) -> None:
@@ -381,16 +393,23 @@ class Reader(ABC):
         is_complete: Whether the model has finished in order.
         is_done: Whether the stream's last event has arrived.
         failed_in_stream: Whether the server reported a failure as the API's own last event.
+        has_begun: Whether the model has started to generate, if only hidden reasoning.
         pings: How many events only kept the connection alive.
+        parse: Parses the server's JSON. Replace it to apply a budget.
     """
 
     def __init__(self, request: Request, tracker: UsageTracker) -> None:
-        self.is_complete = self.is_done = self.failed_in_stream = False
+        self.is_complete = self.is_done = self.failed_in_stream = self.has_begun = False
+        self.parse: Callable[[bytes], Json] = parse_response
         self.pings = 0
         self._request = request
         self._tracker = tracker
         self._body: Json = {}
         self._usage: Json = {}  # the latest that the server sent
+
+    def retained(self) -> list[object]:
+        """Returns all that is kept of the response so far, so that it can be measured."""
+        return [*vars(self).values(), self._tracker.retained()]
 
     def read_event(self, _: bytes, /) -> bytes:
         """Reads one stream event's data, and returns the bytes to send to a streaming client now.
@@ -436,7 +455,7 @@ class Reader(ABC):
         """Returns the full response body with its cost, truncating the output to the fraction that
         was paid for.
         """
-        body = self.response()
+        body, self._body = self.response(), {}  # a slow client must not keep two copies alive
         if paid_share < 1:
             body = self._truncated(body, paid_share)
         usage = self._final_usage(summary)
@@ -507,7 +526,8 @@ def logprob_tokens(logprobs: object) -> str:
 def shortened(value: Any, share: float, name: str = "") -> Any:  # noqa: ANN401 - any JSON
     """Returns a part of a response with each generated text truncated to the given fraction."""
     if type(value) is str and name in _GENERATED:
-        words = _WORD.findall(value)  # tokens follow words in some texts, and characters in others
+        # Tokens follow words in some texts, and characters in others.
+        words = _WORD.findall(value) if len(value) <= limits.MAX_ENCODED_BYTES else []
         by_words = "".join(words[: int(len(words) * share)]) if len(words) > 1 else value
         return by_words[: int(len(value) * share)]
     if type(value) is list:

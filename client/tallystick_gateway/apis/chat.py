@@ -29,9 +29,10 @@ from tallystick_gateway.apis.sse import DONE, data_event
 from tallystick_gateway.apis.upstream_errors import upstream_error
 from tallystick_gateway.billing.usage_tracker import UsageTracker
 from tallystick_gateway.errors import ApiError, malformed_response
-from tallystick_gateway.json_codec import Json, as_object, objects_in, parse_response
+from tallystick_gateway.json_codec import Json, as_object, objects_in
 
 _DONE_EVENT: Final = b"data: " + DONE + b"\n\n"
+_REASONING: Final = ("reasoning", "reasoning_content", "reasoning_details", "thinking_blocks")
 
 
 def _image_url(builder: Builder, value: object, path: str) -> object:
@@ -40,12 +41,18 @@ def _image_url(builder: Builder, value: object, path: str) -> object:
     return builder.rebuild(value, {"url": Builder.add_image, "detail": option}, path)
 
 
-_TEXT_PART: Final[Schema] = {"text": text, "cache_control": option}
+FILE: Final[Schema] = {
+    "file_data": Builder.add_pdf,
+    "filename": label,
+    **dict.fromkeys(("file_id", "file_url"), request_allowlist.refuse_file),
+}
+_CACHING: Final = request_allowlist.options("cache_control prompt_cache_breakpoint")
 _PART: Final = request_allowlist.tagged(
     {
-        "text": _TEXT_PART,
+        "text": {"text": text, **_CACHING},
         "refusal": {"refusal": text},
-        "image_url": {"image_url": _image_url, "cache_control": option},
+        "image_url": {"image_url": _image_url, **_CACHING},
+        "file": {"file": nested(FILE), **_CACHING},
         "thinking": {
             "thinking": request_allowlist.text_or(
                 request_allowlist.array(
@@ -76,6 +83,7 @@ _MESSAGE: Final = request_allowlist.message(
         "content": request_allowlist.text_or(request_allowlist.array(_PART)),
         "tool_calls": request_allowlist.array(nested(_TOOL_CALL)),
         "function_call": _FUNCTION_CALL,
+        "audio": request_allowlist.refuse("Send the transcript as the content."),
     }
 )
 FUNCTION: Final[Schema] = {
@@ -164,7 +172,7 @@ class Chat(ChoicesApi):
         **request_allowlist.options(
             """
             add_generation_prompt continue_final_message function_call metadata parallel_tool_calls
-            tool_stream verbosity
+            moderation prompt_cache_options tool_stream verbosity
             """
         ),
         "messages": request_allowlist.conversation(_message),
@@ -211,15 +219,18 @@ class ChatReader(Reader):
         self._usage_chunk: Json | None = None
         self._is_finished: dict[int, bool] = {}
         self._tool_name: object = None
-        self._released: list[Json] = []  # chunks with a finish reason that were passed on
-        self._released_before = 0  # how many, before the latest chunk
-        self._ended: list[Json] | None = None  # those that the client of a cut stream has
+        self._released: frozenset[int] = frozenset()  # choices whose finish reason was passed on
+        self._released_before = self._released  # those before the latest chunk
+        self._ended = self._released  # those that the client of a cut stream has
+
+    def retained(self) -> list[object]:
+        return [*super().retained(), self._assembly and vars(self._assembly)]
 
     def read_event(self, data: bytes) -> bytes:
         if data == DONE:
             self.is_done, self.is_complete = True, bool(self._is_finished or self._usage)
             return b""
-        chunk = parse_response(data)
+        chunk = self.parse(data)
         if chunk.get("type") == "ping":
             self.pings += 1
             return b""
@@ -230,7 +241,7 @@ class ChatReader(Reader):
         return self._forward(chunk, finishes=finishes)
 
     def read_body(self, data: bytes) -> bytes:
-        body = parse_response(data)
+        body = self.parse(data)
         self.count(body, is_whole=True)
         if type(body.get("choices")) is not list:
             raise malformed_response()
@@ -256,7 +267,7 @@ class ChatReader(Reader):
         choices = chunk.get("choices") or ()
         if chunk.get("error") or (not choices and _is_bare_error(chunk)):
             raise upstream_error(self._request.route, self._request.model, chunk)
-        if choices and type(choices) is not list:
+        if choices and (type(choices) is not list or len(choices) > limits.MAX_INPUTS):
             raise malformed_response()
         finishes, index = False, None
         for choice in choices:
@@ -292,14 +303,12 @@ class ChatReader(Reader):
         return held_back + data_event({**error.body, "tallystick": details})
 
     def cut(self) -> None:
-        self._ended = self._released[: self._released_before]
+        self._ended = self._released_before
 
     def cut_stream(self, _: ApiError, summary: Summary) -> bytes:
         """Returns events that end each choice as if it had reached the output token limit."""
         nothing: Json = {"delta": {}} if self.is_chat else {"text": ""}
-        choices = (choice for chunk in self._ended or () for choice in chunk["choices"])
-        ended = {each.get("index") or 0 for each in choices if each.get("finish_reason")}
-        indexes = sorted(self._is_finished.keys() - ended)
+        indexes = sorted(self._is_finished.keys() - self._ended)
         ends = [{"index": index, **nothing, "finish_reason": "length"} for index in indexes]
         self._held_back = {**self._empty_chunk(), "choices": ends}
         return self.end_stream(summary)
@@ -314,7 +323,7 @@ class ChatReader(Reader):
         return {**body, "choices": choices}
 
     def _forward(self, chunk: Json, *, finishes: bool) -> bytes:
-        self._released_before = len(self._released)
+        self._released_before = self._released
         chunk["model"] = self._request.model
         if "tallystick" in chunk:  # from an upstream that is a gateway, too
             del chunk["tallystick"]
@@ -330,7 +339,8 @@ class ChatReader(Reader):
             return data_event(chunk)
         events = data_event(self._held_back) if self._held_back else b""
         if self._held_back:
-            self._released.append(self._held_back)
+            ended = (each for each in self._held_back["choices"] if each.get("finish_reason"))
+            self._released |= {each.get("index") or 0 for each in ended}
         self._held_back = chunk if finishes else None
         return events if finishes else events + data_event(chunk)
 
@@ -352,6 +362,7 @@ class ChatReader(Reader):
         if usage and type(usage) is dict:
             self._usage = usage
             self._tracker.add_usage(usage, choice)
+            self.has_begun = self.has_begun or self._tracker.output_tokens > 0
 
     def _text_of(self, choice: Json, index: int) -> str:
         delta = choice.get("delta")
@@ -365,12 +376,20 @@ class ChatReader(Reader):
         content = delta.get("content")
         if type(content) is str and len(delta) == 1:
             return content
-        text = generated_text(delta)
+        self.has_begun = self.has_begun or _opens_reasoning(delta)
+        texts = [generated_text(delta)]
         for call in objects_in(delta.get("tool_calls")) or [delta]:
             name = as_object(call.get("function") or call.get("function_call")).get("name")
             if name and name != self._tool_name:  # some servers repeat it in each chunk
-                self._tool_name, text = name, f"{name}{text}"
-        return text
+                self._tool_name = name
+                texts.append(str(name))
+        return "".join(reversed(texts))
+
+
+def _opens_reasoning(delta: Json) -> bool:
+    """Whether a delta has reasoning, even if it is empty or encrypted."""
+    is_part = any(each.get("type") == "thinking" for each in objects_in(delta.get("content")))
+    return is_part or any(delta.get(x) not in (None, []) for x in (*_REASONING, "extra_content"))
 
 
 def _is_bare_error(chunk: Json) -> bool:

@@ -10,6 +10,8 @@ Servers stream in many ways, and these rules cover them:
 
 from typing import Any, Final
 
+from tallystick_gateway import limits
+from tallystick_gateway.errors import malformed_response
 from tallystick_gateway.json_codec import Json, as_object, objects_in
 
 _APPENDED: Final = frozenset(
@@ -21,25 +23,31 @@ _MERGED_PARTS: Final = frozenset({"content", "thinking", "reasoning_details"})
 _CHUNK_ONLY: Final = frozenset({"choices", "usage", "obfuscation", "prompt_progress"})
 
 
-class _Fragments(list[str]):
-    """The pieces of a streamed string, joined only at the end because repeated concatenation takes
-    quadratic time.
-    """
+class StreamedText(bytearray):
+    """A string that grows in place. A list of its fragments would take ten times the memory."""
+
+    def add(self, text: str) -> None:
+        self.extend(text.encode("utf-8", "surrogatepass"))
+
+    def __str__(self) -> str:
+        return self.decode("utf-8", "surrogatepass")
 
 
 class Assembly:
     def __init__(self) -> None:
         self._head: Json = {}
         self._choices: dict[int, Json] = {}
+        self._comparisons = 0  # of tool calls, for the latest chunk
 
     def add(self, chunk: Json) -> None:
         """Merges a stream chunk into the response. The chunk's choices must have valid indexes."""
+        self._comparisons = 0
         for name, value in chunk.items():
             if name not in _CHUNK_ONLY and (not self._head.get(name) or type(value) is dict):
                 self._head[name] = value
         for part in chunk.get("choices") or ():
             choice = self._choices.setdefault(part.get("index") or 0, {})
-            _merge(choice, {name: value for name, value in part.items() if name != "usage"})
+            self._merge(choice, {name: value for name, value in part.items() if name != "usage"})
 
     def response(self, *, is_chat: bool) -> Json:
         """Returns the assembled response, without its `usage` object."""
@@ -58,45 +66,48 @@ class Assembly:
         kind = "chat.completion" if is_chat else "text_completion"
         return {**self._head, "object": kind, "choices": choices}
 
+    def _merge(self, whole: Json, part: Json) -> None:
+        for name, value in part.items():
+            old = whole.get(name)
+            if not value and value != 0:
+                if old is None:
+                    whole[name] = value.copy() if isinstance(value, list | dict) else value
+            elif type(value) is dict:
+                whole[name] = as_object(old)
+                self._merge(whole[name], value)
+            elif type(value) is list or (type(old) is list and old and name == "content"):
+                items = value if type(value) is list else [{"type": "text", "text": value}]
+                if type(old) is StreamedText:
+                    old = [{"type": "text", "text": old}]
+                whole[name] = self._extended(old if type(old) is list else [], items, name)
+            elif type(value) is str and name in _APPENDED:
+                if type(old) is not StreamedText:
+                    old = whole[name] = StreamedText()
+                old.add(value)
+            else:
+                whole[name] = value
 
-def _merge(whole: Json, part: Json) -> None:
-    for name, value in part.items():
-        old = whole.get(name)
-        if not value and value != 0:
-            if old is None:
-                whole[name] = value.copy() if isinstance(value, list | dict) else value
-        elif type(value) is dict:
-            whole[name] = as_object(old)
-            _merge(whole[name], value)
-        elif type(value) is list or (type(old) is list and old and name == "content"):
-            items = value if type(value) is list else [{"type": "text", "text": value}]
-            if type(old) is _Fragments:
-                old = [{"type": "text", "text": old}]
-            whole[name] = _extended(old if type(old) is list else [], items, name)
-        elif type(value) is str and name in _APPENDED:
-            if type(old) is not _Fragments:
-                old = whole[name] = _Fragments()
-            old.append(value)
-        else:
-            whole[name] = value
-
-
-def _extended(items: list[Any], parts: list[Any], name: str) -> list[Any]:
-    for part in parts:
-        if type(part) is not dict:
-            items.append(part)
-            continue
-        target = _continued_call(items, part) if name == "tool_calls" else None
-        last = as_object(items[-1]) if items else {}
-        is_same = all(last.get(key) == part.get(key) for key in ("type", "index"))
-        if name in _MERGED_PARTS and is_same and _is_text_part(part):
-            target = last
-        if target is None:
-            items.append(target := {})
-        elif target.get("id"):
-            part = {**part, "id": target["id"]}  # noqa: PLW2901 - the first id stands
-        _merge(target, part)
-    return items
+    def _extended(self, items: list[Any], parts: list[Any], name: str) -> list[Any]:
+        for part in parts:
+            if type(part) is not dict:
+                items.append(part)
+                continue
+            target = None
+            if name == "tool_calls":
+                self._comparisons += len(items)
+                if self._comparisons > limits.MAX_TOOL_CALL_COMPARISONS:
+                    raise malformed_response()
+                target = _continued_call(items, part)
+            last = as_object(items[-1]) if items else {}
+            is_same = all(last.get(key) == part.get(key) for key in ("type", "index"))
+            if name in _MERGED_PARTS and is_same and _is_text_part(part):
+                target = last
+            if target is None:
+                items.append(target := {})
+            elif target.get("id"):
+                part = {**part, "id": target["id"]}  # noqa: PLW2901 - the first id stands
+            self._merge(target, part)
+        return items
 
 
 def _is_text_part(part: Json) -> bool:
@@ -124,8 +135,8 @@ def _tool_name(call: Json) -> object:
 
 
 def _joined(value: Any) -> Any:  # noqa: ANN401 - any JSON
-    if type(value) is _Fragments:
-        return "".join(value)
+    if type(value) is StreamedText:
+        return str(value)
     if type(value) is list:
         return [_joined(each) for each in value]
     if type(value) is dict:

@@ -3,6 +3,7 @@ with `max_output = 0`.
 """
 
 import re
+from collections.abc import Callable
 from contextlib import suppress
 from typing import ClassVar, Final
 
@@ -18,7 +19,6 @@ from tallystick_gateway.json_codec import (
     Verbatim,
     as_object,
     dumps,
-    parse_response,
     utf8_size,
 )
 
@@ -84,7 +84,7 @@ class InputOnlyReader(Reader):
     def read_body(self, data: bytes) -> bytes:
         self._is_array = data.startswith(b"[") and self._request.api.path == Rerank.path
         body = self._body = _parse_around_vectors(
-            b'{"results":%s}' % data if self._is_array else data
+            b'{"results":%s}' % data if self._is_array else data, self.parse
         )
         if body.get("error"):
             raise upstream_error(self._request.route, self._request.model, body)
@@ -105,21 +105,22 @@ class InputOnlyReader(Reader):
         name = "data" if "data" in body else "results"
         items = body[name]
         if isinstance(items, Verbatim):
-            items = parse_response(b'{"data":' + items.text + b"}")["data"]
+            with suppress(UpstreamError):  # vectors that cannot be counted are withheld
+                items = self.parse(b'{"data":' + items.text + b"}")["data"]
         return {**body, name: items[: int(len(items) * share)] if type(items) is list else []}
 
     def _usage_object(self, summary: Summary) -> Json:
         return dict.fromkeys(("prompt_tokens", "total_tokens"), summary.usage.input_length)
 
 
-def _parse_around_vectors(data: bytes) -> Json:
+def _parse_around_vectors(data: bytes, parse: Callable[[bytes], Json]) -> Json:
     """Parses a response but skips its `data` field, because parsing millions of floats would block
     the event loop.
     """
     found, end = _DATA.search(data, 0, 4_096), data.rfind(b"]") + 1
     if found is not None and data.find(b'"usage"', found.end(), end) < 0 < end - found.end():
         with suppress(UpstreamError):  # the last array was not that of `data`
-            body = parse_response(data[: found.end()] + b"0" + data[end:])
+            body = parse(data[: found.end()] + b"0" + data[end:])
             if body.get("data") == 0:
                 return {**body, "data": Verbatim(data[found.end() : end])}
-    return parse_response(data)
+    return parse(data)

@@ -1,7 +1,7 @@
 """Anthropic's Messages API, for model servers that have it."""
 
 import re
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import ClassVar, Final
 
 from tallystick import Meter
@@ -16,6 +16,7 @@ from tallystick_gateway.apis.base import (
     shortened,
     without_cost,
 )
+from tallystick_gateway.apis.chunk_assembly import StreamedText
 from tallystick_gateway.apis.request_allowlist import (
     Builder,
     Schema,
@@ -29,7 +30,8 @@ from tallystick_gateway.apis.sse import DONE, named_event
 from tallystick_gateway.apis.upstream_errors import CONTEXT_LENGTH, upstream_error
 from tallystick_gateway.billing.usage_tracker import UsageTracker
 from tallystick_gateway.errors import ApiError, UpstreamError, malformed_response
-from tallystick_gateway.json_codec import Json, as_object, parse_response
+from tallystick_gateway.json_codec import Json, as_object
+from tallystick_gateway.settings import Route
 
 _VERSION: Final = "2023-06-01"
 _HEADER_VALUE: Final = re.compile(r"[\w.-]{1,100}", re.ASCII)
@@ -49,7 +51,9 @@ _ERROR_TYPES: Final = {
     529: "overloaded_error",
 }
 # Tools that Anthropic defines and the client runs. Their types end in a version.
-_CLIENT_TOOL: Final = re.compile(r"(bash|text_editor|computer|memory)_[0-9]{8}")
+_CLIENT_TOOL: Final = re.compile(
+    r"(bash|text_editor|computer|memory|wait|(computer|browser)_toolset)_[0-9]{8}"
+)
 
 
 def _image_data(builder: Builder, value: object, path: str) -> object:
@@ -62,8 +66,14 @@ def _media_type(_: Builder, value: object, path: str) -> object:
     return value
 
 
+def _pdf_type(_: Builder, value: object, path: str) -> object:
+    if value != "application/pdf":
+        raise request_allowlist.unsupported_content(path, request_allowlist.SEND_PDF)
+    return value
+
+
 def _other_source(_: Builder, kind: str, path: str) -> object:
-    remedy = f"The type {kind!r} is not supported. Send images as base64, and documents as text."
+    remedy = f"The type {kind!r} is not supported. Send images and PDFs as base64."
     raise request_allowlist.unsupported_content(path, remedy)
 
 
@@ -84,23 +94,29 @@ _MEDIA: Final = _cached(
         "image": {
             "source": request_allowlist.tagged(
                 {"base64": {"media_type": _media_type, "data": _image_data}}, _other_source
-            )
+            ),
+            "transformations": option,
         },
         "document": {
             "source": request_allowlist.tagged(
-                {"text": {"media_type": label, "data": extra}}, _other_source
+                {
+                    "text": {"media_type": label, "data": extra},
+                    "base64": {"media_type": _pdf_type, "data": Builder.add_pdf},
+                },
+                _other_source,
             ),
             **dict.fromkeys(("title", "context"), extra),
             "citations": option,
         },
         "tool_reference": {"tool_name": label},
+        "browser_state": dict.fromkeys(("tabs", "state_changes"), extra),
     }
 )
 _BLOCKS: Final = _MEDIA | _cached(
     {
-        "tool_use": {"id": label, "name": label, "input": extra},
+        "tool_use": {"id": label, "name": label, "toolset_name": label, "input": extra},
         "tool_result": {
-            "tool_use_id": label,
+            **dict.fromkeys(("tool_use_id", "toolset_name", "status"), label),
             "is_error": option,
             "content": request_allowlist.text_or(
                 request_allowlist.array(
@@ -114,14 +130,15 @@ _BLOCKS: Final = _MEDIA | _cached(
 )
 _TOOL_FIELDS: Final[Schema] = {
     "type": request_allowlist.tag,
-    **dict.fromkeys(("name", "description", "input_schema", "input_examples"), extra),
+    **dict.fromkeys(("name", "description", "input_schema", "input_examples", "configs"), extra),
     **request_allowlist.options(
         """
         cache_control defer_loading display_height_px display_number display_width_px
-        eager_input_streaming max_characters strict
+        eager_input_streaming enable_zoom max_characters max_wait_seconds strict
         """
     ),
 }
+_OUTPUT_CONFIG: Final = nested(request_allowlist.options("effort format task_budget"))
 _CUSTOM_TOOL: Final = request_allowlist.tagged(
     {"custom": _TOOL_FIELDS}, request_allowlist.drop_type, default="custom"
 )
@@ -153,6 +170,8 @@ class Messages(Api):
             request_allowlist.message(
                 {
                     "role": label,
+                    "clear_at": option,
+                    "output_config": _OUTPUT_CONFIG,
                     "content": request_allowlist.text_or(
                         request_allowlist.array(request_allowlist.tagged(_BLOCKS, _other_block))
                     ),
@@ -165,9 +184,17 @@ class Messages(Api):
             )
         ),
         "tools": request_allowlist.array(_tool),
-        "thinking": nested(request_allowlist.options("type budget_tokens display")),
-        "output_config": nested(request_allowlist.options("effort format")),
+        "thinking": nested(request_allowlist.options("type block_binding budget_tokens display")),
+        "output_config": _OUTPUT_CONFIG,
         "context_management": nested({"edits": request_allowlist.array(_context_edit)}),
+        **dict.fromkeys(
+            ("thread", "resumption"),
+            request_allowlist.refuse(
+                "This gateway does not store messages. Send the whole conversation.",
+                {"type": "disabled"},
+            ),
+        ),
+        "compaction": request_allowlist.refuse("Ask for a summary in a message instead."),
         "container": request_allowlist.refuse(
             "This gateway cannot bill server-side tools. Remove the field."
         ),
@@ -179,6 +206,14 @@ class Messages(Api):
         ),
     }
 
+    def parse(self, given: Json, routes: Mapping[str, Route]) -> Request:
+        """Also accepts `max_tokens: 0`, which only writes the prompt to the cache."""
+        if type(given.get("max_tokens")) is not int or given["max_tokens"]:
+            return super().parse(given, routes)
+        request = super().parse(given | {"max_tokens": 1}, routes)
+        request.cap = request.fields["max_tokens"] = 0
+        return request
+
     def upstream_body(self, request: Request, cap: int | None, *, stream: bool) -> Json:
         """Returns the request body for the model server, keeping the thinking budget below the
         output token limit if the gateway lowered that limit.
@@ -186,7 +221,7 @@ class Messages(Api):
         cap = cap or request.cap  # this API requires one
         body = super().upstream_body(request, cap, stream=stream)
         budget = as_object(body.get("thinking")).get("budget_tokens")
-        if type(budget) is int and budget >= cap:
+        if type(budget) is int and budget >= cap > 0:
             body["thinking"] = {**body["thinking"], "budget_tokens": cap - 1}
             if cap <= _MIN_THINKING_TOKENS <= budget:
                 del body["thinking"]
@@ -224,10 +259,10 @@ class MessageReader(Reader):
     def __init__(self, request: Request, tracker: UsageTracker) -> None:
         super().__init__(request, tracker)
         self._last_delta: Json = {"type": "message_delta", "delta": {}}
-        self._blocks: dict[str, tuple[Json, list[Json]]] = {}  # each with its deltas, by index
+        self._blocks: dict[str, tuple[Json, Json]] = {}  # each with its merged deltas, by index
 
     def read_event(self, data: bytes) -> bytes:
-        event = {"type": "done"} if data == DONE else parse_response(data)
+        event = {"type": "done"} if data == DONE else self.parse(data)
         kind = event.get("type")
         if kind == "error" or event.get("error") or {"code", "message"} <= event.keys():
             raise upstream_error(self._request.route, self._request.model, event)
@@ -250,6 +285,7 @@ class MessageReader(Reader):
         elif kind in {"message_stop", "done"}:
             self.is_done = True
             self.is_complete |= kind == "message_stop"
+            self._body, self._blocks = self.response(), {}  # if this fails, nothing is charged
             return b""
         elif kind == "ping":
             self.pings += 1
@@ -257,7 +293,7 @@ class MessageReader(Reader):
         return named_event(event) if self._request.is_stream else b""
 
     def read_body(self, data: bytes) -> bytes:
-        body = parse_response(data)
+        body = self.parse(data)
         if body.get("error"):
             raise upstream_error(self._request.route, self._request.model, body)
         if type(body.get("content")) is not list or self._request.is_stream:
@@ -276,22 +312,23 @@ class MessageReader(Reader):
         return named_event({**self._request.api.error_body(error), "tallystick": details})
 
     def response(self) -> Json:
-        content = [_assembled(*each) for each in self._blocks.values()]
+        content = [_assembled(*each, self.parse) for each in self._blocks.values()]
         body = {**self._body, **self._last_delta["delta"]}
         return {**body, "content": content} if content else body
 
     def _read_block(self, event: Json) -> None:
         is_start = event["type"] == "content_block_start"
         part = as_object(event.get("content_block" if is_start else "delta"))
+        self.has_begun |= part.get("type") in ("thinking", "redacted_thinking")
         text = part.get("partial_json") or part.get("name") or generated_text(part)
         if text and type(text) is str:
             self._tracker.add_output(text)
         if not self._request.is_stream:
-            block, deltas = self._blocks.setdefault(str(event.get("index")), ({}, []))
+            block, deltas = self._blocks.setdefault(str(event.get("index")), ({}, {}))
             if is_start:
                 block.update(part)
             else:
-                deltas.append(part)
+                _add_delta(deltas, part)
 
     def _add_usage(self, usage: object) -> None:
         """Records the token counts in a stream event. They are cumulative, and may omit the prompt
@@ -320,18 +357,23 @@ class MessageReader(Reader):
         }
 
 
-def _assembled(block: Json, deltas: list[Json]) -> Json:
-    """Returns a content block with its deltas applied."""
+def _add_delta(deltas: Json, delta: Json) -> None:
     for name in ("text", "thinking", "signature", "partial_json"):
-        if pieces := [each[name] for each in deltas if type(each.get(name)) is str]:
-            block[name] = str(block.get(name) or "") + "".join(pieces)
-    if citations := [each["citation"] for each in deltas if "citation" in each]:
-        block["citations"] = citations
+        if type(delta.get(name)) is str:
+            deltas.setdefault(name, StreamedText()).add(delta[name])
+    if "citation" in delta:
+        deltas.setdefault("citations", []).append(delta["citation"])
+
+
+def _assembled(block: Json, deltas: Json, parse: Callable[[bytes], Json]) -> Json:
+    """Returns a content block with its deltas applied."""
+    for name, value in deltas.items():
+        block[name] = value if name == "citations" else f"{block.get(name) or ''}{value}"
     if block.get("type") == "tool_use":
         try:
-            block["input"] = parse_response(
-                str(block.pop("partial_json", "")).encode(errors="replace")
-            )
-        except UpstreamError:  # there are no arguments, or the cap has cut them off
-            block.setdefault("input", {})
+            block["input"] = parse(str(block.pop("partial_json", "")).encode(errors="replace"))
+        except UpstreamError as error:
+            if error.code == "gateway_overloaded":
+                raise
+            block.setdefault("input", {})  # there are no arguments, or the cap has cut them off
     return block

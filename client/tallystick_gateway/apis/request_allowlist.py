@@ -5,6 +5,7 @@ gateway, which has sized a hold by it. A schema maps each allowed field to a rul
 value and notes how it counts towards the prompt. Nulls and unknown fields are dropped, and named.
 """
 
+import re
 from collections.abc import Callable, Mapping
 from typing import Any, Final, TypeAlias
 
@@ -13,6 +14,9 @@ from tallystick_gateway.json_codec import Json, dumps, utf8_size
 from tallystick_gateway.settings import Route
 
 DROP: Final = object()  # returned by a rule to drop its field or item
+SEND_PDF: Final = "Send a PDF in the request, encoded as base64."
+# Plain base64 must not be the start of a URL, which a server would fetch.
+_PDF: Final = re.compile(r"data:application/pdf;base64,|(?!/)[A-Za-z0-9+/=\r\n]++\Z")
 _SHORT_OPTION_BYTES: Final = 128
 _SHOWN_CHARACTERS: Final = 64
 
@@ -31,7 +35,8 @@ class Builder:
         tokens: Prompt tokens that were given as numbers.
         messages: How many messages or inputs there are.
         images: How many images there are.
-        image_bytes: Their encoded size.
+        files: How many PDFs there are.
+        media_bytes: The encoded size of both.
         dropped: The paths of what was dropped, in order.
     """
 
@@ -41,7 +46,7 @@ class Builder:
         self.extras: list[object] = []
         self.labels: list[str] = []
         self.text_bytes = self.label_bytes = self.tokens = 0
-        self.messages = self.images = self.image_bytes = 0
+        self.messages = self.images = self.files = self.media_bytes = 0
         self.dropped: dict[str, None] = {}
 
     def drop(self, path: str) -> object:
@@ -77,7 +82,21 @@ class Builder:
         if type(data) is not str or not data.startswith(prefix):
             raise unsupported_content(path, "Send images in the request, encoded as base64.")
         self.images += 1
-        self.image_bytes += len(data)
+        self.media_bytes += len(data)
+        return data
+
+    def add_pdf(self, data: object, path: str) -> str:
+        """Counts a PDF that is embedded in the request, as a data URL or as plain base64.
+
+        Raises:
+            ApiError: The route takes no PDFs, or this is something else.
+        """
+        if not (self.route.image_tokens and self.route.file_tokens):
+            raise unsupported_content(path, "This model does not accept PDFs. Send their text.")
+        if type(data) is not str or not _PDF.match(data):
+            raise unsupported_content(path, SEND_PDF)
+        self.files += 1
+        self.media_bytes += len(data)
         return data
 
 
@@ -220,8 +239,15 @@ def tagged(schemas: Mapping[str, Schema], otherwise: Rule, default: str = "") ->
 
 
 def refuse_part(_: Builder, kind: str, path: str) -> object:
-    """Refuses a content part that is neither text nor an image."""
-    raise unsupported_content(path, f"The type {kind!r} is not supported. Send text or images.")
+    """Refuses a content part of an unknown type."""
+    raise unsupported_content(
+        path, f"The type {kind!r} is not supported. Send text, images or PDFs."
+    )
+
+
+def refuse_file(_: Builder, __: object, path: str) -> object:
+    """Refuses a file that the server would have to fetch or look up."""
+    raise unsupported_content(path, SEND_PDF)
 
 
 def drop_type(builder: Builder, kind: str, path: str) -> object:

@@ -17,13 +17,13 @@ from tallystick_gateway.apis.base import (
     logprob_tokens,
     shortened,
 )
-from tallystick_gateway.apis.chat import CUSTOM_TOOL, FUNCTION
+from tallystick_gateway.apis.chat import CUSTOM_TOOL, FILE, FUNCTION
 from tallystick_gateway.apis.request_allowlist import Builder, Schema, extra, label, option, text
 from tallystick_gateway.apis.sse import DONE, named_event
 from tallystick_gateway.apis.upstream_errors import upstream_error
 from tallystick_gateway.billing.usage_tracker import UsageTracker
 from tallystick_gateway.errors import ApiError, malformed_response
-from tallystick_gateway.json_codec import Json, as_object, parse_response
+from tallystick_gateway.json_codec import Json, as_object
 
 _SEND_ALL: Final = (
     "This gateway does not store responses. Send the whole conversation, with store: false."
@@ -55,24 +55,34 @@ def _only_empty(builder: Builder, value: object, path: str) -> object:
     return value if value == [] else builder.drop(path)
 
 
+def _client_side(builder: Builder, value: object, path: str) -> object:
+    """Rebuilds a tool, but drops a shell that the server would run."""
+    tool = as_object(value)
+    is_local = as_object(tool.get("environment")).get("type") in (None, "local")
+    if tool.get("type") == "shell" and not is_local:
+        return request_allowlist.drop_type(builder, tool["type"], path)
+    return _TOOL(builder, value, path)
+
+
+_CACHING: Final = request_allowlist.options("prompt_cache_breakpoint")
+_IMAGE: Final[Schema] = {
+    "image_url": Builder.add_image,
+    "detail": option,
+    "file_id": request_allowlist.refuse("Send images in the request, encoded as base64."),
+}
 _CONTENT: Final = request_allowlist.text_or(
     request_allowlist.array(
         request_allowlist.tagged(
             {
-                "input_text": {"text": text},
+                "input_text": {"text": text, **_CACHING},
                 "output_text": {
                     "text": text,
                     **dict.fromkeys(("annotations", "logprobs"), _only_empty),
                 },
                 "text": {"text": text},
                 "refusal": {"refusal": text},
-                "input_image": {
-                    "image_url": Builder.add_image,
-                    "detail": option,
-                    "file_id": request_allowlist.refuse(
-                        "Send images in the request, encoded as base64."
-                    ),
-                },
+                "input_image": {**_IMAGE, **_CACHING},
+                "input_file": {**FILE, **_CACHING, "detail": option},
             },
             request_allowlist.refuse_part,
         )
@@ -85,7 +95,11 @@ _REASONING_PARTS: Final = request_allowlist.array(
     )
 )
 _ITEM_LABELS: Final[Schema] = dict.fromkeys(("id", "status"), option)
-_CALL: Final[Schema] = {**_ITEM_LABELS, **dict.fromkeys(("call_id", "name", "namespace"), label)}
+_CALL: Final[Schema] = {
+    **_ITEM_LABELS,
+    **dict.fromkeys(("call_id", "name", "namespace"), label),
+    "async": option,
+}
 _TYPED_ITEM: Final = request_allowlist.tagged(
     {
         "message": {**_ITEM_LABELS, "role": label, "phase": option, "content": _CONTENT},
@@ -99,6 +113,19 @@ _TYPED_ITEM: Final = request_allowlist.tagged(
         "function_call": {**_CALL, "arguments": extra},
         "custom_tool_call": {**_CALL, "input": extra},
         "local_shell_call": {**_CALL, "action": extra},
+        "shell_call": {**_CALL, "action": extra},
+        "shell_call_output": {**_CALL, "output": extra, "max_output_length": option},
+        "computer_call": {
+            **_CALL,
+            **dict.fromkeys(("action", "actions", "pending_safety_checks"), extra),
+        },
+        "computer_call_output": {
+            **_CALL,
+            "output": request_allowlist.tagged(
+                {"computer_screenshot": _IMAGE}, request_allowlist.refuse_part
+            ),
+            "acknowledged_safety_checks": extra,
+        },
         "apply_patch_call": {**_CALL, "operation": extra},
         **{
             f"{tool}_call_output": {**_CALL, "output": _CONTENT}
@@ -108,15 +135,21 @@ _TYPED_ITEM: Final = request_allowlist.tagged(
     _other_item,
     default="message",
 )
+_TOOL_OPTIONS: Final = request_allowlist.options("async defer_loading")
 _FUNCTIONS: Final[dict[str, Schema]] = {
-    "function": {**FUNCTION, "defer_loading": option},
-    "custom": CUSTOM_TOOL,
+    "function": {**FUNCTION, **_TOOL_OPTIONS, "output_schema": extra},
+    "custom": {**CUSTOM_TOOL, **_TOOL_OPTIONS},
 }
 _TOOL: Final = request_allowlist.tagged(
     {
         **_FUNCTIONS,
         "local_shell": {},
         "apply_patch": {},
+        "shell": {"environment": request_allowlist.nested({"type": label, "skills": extra})},
+        "computer": {},
+        "computer_use_preview": request_allowlist.options(
+            "display_height display_width environment"
+        ),
         "namespace": {
             **dict.fromkeys(("name", "description"), extra),
             "tools": request_allowlist.array(
@@ -145,13 +178,19 @@ class Responses(Api):
     required = ("input",)
     rules: ClassVar[Schema] = {
         **SAMPLING,
-        **request_allowlist.options("include metadata parallel_tool_calls text truncation"),
+        **request_allowlist.options(
+            "include metadata moderation parallel_tool_calls text truncation"
+        ),
+        "prompt_cache_options": request_allowlist.nested(
+            request_allowlist.options("mode prewarm ttl")
+        ),
         **dict.fromkeys(
             ("previous_response_id", "conversation"), request_allowlist.refuse(_SEND_ALL, "")
         ),
         "input": request_allowlist.text_or(request_allowlist.conversation(_item)),
         "instructions": text,
-        "tools": request_allowlist.array(_TOOL),
+        "image": request_allowlist.nested({"context_compression": option}),
+        "tools": request_allowlist.array(_client_side),
         "reasoning": request_allowlist.nested(
             {
                 **request_allowlist.options("context effort generate_summary summary"),
@@ -190,7 +229,7 @@ class ResponseReader(Reader):
         if data == DONE:
             self.is_done = True
             return b""
-        event = parse_response(data)
+        event = self.parse(data)
         kind = event.get("type")
         if kind == "error" or event.get("error") or {"code", "message"} <= event.keys():
             raise upstream_error(self._request.route, self._request.model, event)
@@ -210,6 +249,11 @@ class ResponseReader(Reader):
         return named_event(event) if self._request.is_stream else b""
 
     def _count(self, kind: str, event: Json) -> None:
+        self.has_begun = (
+            self.has_begun
+            or kind.startswith("response.reasoning")
+            or as_object(event.get("item")).get("type") == "reasoning"
+        )
         if kind.endswith(".delta"):
             delta = event.get("delta") or logprob_tokens(event.get("logprobs"))
             if delta and type(delta) is str:
@@ -223,7 +267,7 @@ class ResponseReader(Reader):
             self._item_has_deltas = False
 
     def read_body(self, data: bytes) -> bytes:
-        body = parse_response(data)
+        body = self.parse(data)
         if type(body.get("output")) is not list and not body.get("error"):
             raise malformed_response()
         status = "failed" if body.get("error") else body.get("status")

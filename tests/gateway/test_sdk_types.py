@@ -1,0 +1,96 @@
+"""Each request field of the vendors' SDKs is forwarded, refused, or dropped for a listed reason.
+
+A dropped field changes a call that is still charged, so a new one in an SDK needs a decision.
+"""
+
+import re
+from collections.abc import Iterable, Sequence
+from functools import cache
+from types import NoneType, UnionType
+from typing import Literal, Union, get_args, get_origin
+
+import pytest
+from anthropic.types import message_create_params
+from anthropic.types.beta import message_create_params as beta_params
+from openai.types import completion_create_params, embedding_create_params
+from openai.types.chat import completion_create_params as chat_params
+from openai.types.responses import response_create_params
+from typing_extensions import get_type_hints, is_typeddict
+
+from tallystick_gateway import Route
+from tallystick_gateway.apis import APIS
+from tallystick_gateway.errors import ApiError
+
+TYPES = {
+    "chat/completions": [chat_params.CompletionCreateParamsStreaming],
+    "completions": [completion_create_params.CompletionCreateParamsStreaming],
+    "embeddings": [embedding_create_params.EmbeddingCreateParams],
+    "responses": [response_create_params.ResponseCreateParamsStreaming],
+    "messages": [x.MessageCreateParamsStreaming for x in (message_create_params, beta_params)],
+}
+# Patterns for the end of a path, by the reason for dropping it.
+DROPPED = {
+    "the server would run it, at a price that no hold covers": r"""
+        web_search\w* web_fetch\w* file_search\w* code_interpreter\w* code_execution_\d+ mcp\w*
+        image_generation\w* advisor_\d+ tool_search\w* programmatic_tool_calling clock\w* video_\w+
+        tools\[\].shell server_tool_use \w+_tool_result fallbacks prediction ^context_management
+        edits\[\]
+    """,
+    "it only concerns such tools": r"""
+        caller allowed_callers max_tool_calls input\[\].environment reasoning.experimental
+    """,
+    "it refers to the seller's account, or to what is stored there": """
+        store storage_routing access_programs billing_policy fallback_credit_token diagnostics
+        comparison_response_id background_options
+    """,
+    "the SDK sends it as a header": "betas user_profile_id workspace_id",
+    "it has the default value": "best_of service_tier speed resumption reasoning.mode",
+    "it describes earlier output, or the transport": r"""
+        annotations content\[\].logprobs citations stream_options include_obfuscation
+        server_timeout_minutes
+    """,
+}
+STRINGS = {"url": "data:image/png;base64,AA", "image_url": "data:image/png;base64,AA", "model": "m"}
+
+
+@cache
+def samples(kind, name="", depth=0):
+    """Returns values of a type that together have each of its fields and variants."""
+    origin, arguments = get_origin(kind), get_args(kind)
+    if is_typeddict(kind) and depth < 5:
+        fields = {x: samples(each, x, depth + 1) for x, each in get_type_hints(kind).items()}
+        base = {x: fields[x][0] for x in ("type", "role") if x in fields}
+        return [base | {x: value} for x, values in fields.items() for value in values]
+    if origin is Literal:
+        return list(arguments)
+    if origin in {Union, UnionType}:
+        return [x for each in arguments if each is not NoneType for x in samples(each, name, depth)]
+    if origin in {list, Iterable, Sequence}:
+        return [[each] for each in samples(arguments[0], name, depth)]
+    return [{str: STRINGS.get(name, "AAAA"), int: 1, float: 0.5, bool: True}.get(kind, {})]
+
+
+@pytest.mark.parametrize("path", TYPES)
+def test_no_field_of_an_sdk_is_dropped_without_a_reason(path):
+    api, dropped, accepted = APIS[path], set(), 0
+    route = Route(upstream="http://127.0.0.1/v1", max_output=9 * api.generates, image_tokens=9)
+    (field,) = api.required
+    base = {field: [{"role": "user", "content": "Hi"}] if field == "messages" else "Hi"}
+    requests = [base | each | {"model": "m"} for kind in TYPES[path] for each in samples(kind)]
+    for given in requests:
+        try:
+            dropped |= api.parse(given, {"m": route}).prompt.dropped.keys()
+        except ApiError:
+            continue
+        accepted += 1
+    known = re.compile(rf"(^|\.)({'|'.join(' '.join(DROPPED.values()).split())})$")
+    assert not sorted(each for each in dropped if not known.search(each))
+    assert accepted > len(requests) / 4
+
+
+def test_a_messages_request_with_zero_max_tokens_is_forwarded_and_holds_no_output():
+    api, route = APIS["messages"], Route(upstream="http://127.0.0.1/v1", max_output=9)
+    given = {"model": "m", "max_tokens": 0, "messages": [{"role": "user", "content": "Hi"}]}
+    request = api.parse(given, {"m": route})
+    assert api.upstream_body(request, request.cap, stream=False) == given
+    assert request.output_bound == 0
