@@ -21,13 +21,12 @@ from typing import Final
 
 from tallystick_gateway import limits
 from tallystick_gateway.apis.base import CHOICE_FIELDS, Request
-from tallystick_gateway.apis.sse import EventParser
 from tallystick_gateway.billing.hold_journal import Used
 from tallystick_gateway.billing.usage_tracker import UsageTracker
 from tallystick_gateway.errors import UpstreamError
-from tallystick_gateway.json_codec import Json, parse_response, utf8_size
+from tallystick_gateway.json_codec import Json, utf8_size
 from tallystick_gateway.tokenizer import Tokenizer
-from tallystick_gateway.upstream import NETWORK_ERRORS, Upstreams, read_all
+from tallystick_gateway.upstream import NETWORK_ERRORS, Upstreams
 
 _LAST_WORD: Final = re.compile(r"\s+\S{0,24}\s*\Z")
 _LABEL_BYTES: Final = 64  # per message; more than this may be a prompt in disguise
@@ -46,7 +45,7 @@ _COUNTED_FIELDS: Final = (
 def new_tracker(request: Request, prompt_estimate: int | None = None) -> UsageTracker:
     return UsageTracker(
         prompt_estimate=prompt_estimate or request.prompt_estimate(),
-        prompt_bound=request.prompt_bound(),
+        prompt_bound=request.prompt_bound() + limits.MAX_FILE_TOKENS * bool(request.prompt.files),
         output_bound=request.output_bound,
         choices=request.choices,
         prompts=request.prompts,
@@ -82,6 +81,7 @@ class Estimator:
         self._request = request
         self._tokenizer = tokenizer
         self._upstreams = upstreams
+        self._counted: list[int | None] = []  # the result of `_prompt`, once there is one
 
     async def used(self, tracker: UsageTracker, *, may_probe: bool = True) -> Used:
         """Returns a call's total usage, estimating any missing counts. `may_probe` allows a
@@ -90,25 +90,30 @@ class Estimator:
         if tracker.is_exact:
             return tracker.used()
         prompt = None if tracker.prompt else await self._prompt(may_probe=may_probe)
-        return tracker.used(prompt, await self._output(tracker))
+        return tracker.used(prompt, await self.output(tracker))
 
     async def prompt_only(self, tracker: UsageTracker) -> Used:
         """Returns the usage of a call whose client disconnected before any output."""
         return tracker.prompt_only(None if tracker.prompt else await self._prompt(may_probe=True))
 
     async def _prompt(self, *, may_probe: bool) -> int | None:
+        self._counted = self._counted or [await self._count_prompt(may_probe=may_probe)]
+        return self._counted[0]
+
+    async def _count_prompt(self, *, may_probe: bool) -> int | None:
         request, prompt = self._request, self._request.prompt
+        has_media = prompt.images or prompt.files
         steps = [self._prompt_by_text]
         if may_probe and request.route.probe_usage and request.api.generates:
             # Only the server knows whether it reads a large schema or encrypted content as prompt.
             is_opaque = request.size_bytes > prompt.text_bytes * 5 // 4 + limits.MAX_OPAQUE_BYTES
-            is_text = not (prompt.extras or prompt.images or self._has_long_labels or is_opaque)
+            is_text = not (prompt.extras or has_media or self._has_long_labels or is_opaque)
             steps.insert(len(steps) if is_text else 0, self._prompt_by_probe)
-        if not prompt.images:
+        if not has_media:
             steps.insert(0, self._prompt_by_template)
         for step in steps:
             tokens = await step()
-            if tokens and tokens <= 2 * request.prompt_bound() + limits.MAX_OVERRUN_TOKENS:
+            if tokens and tokens <= new_tracker(request).max_prompt_tokens:
                 return tokens
         return None
 
@@ -119,14 +124,20 @@ class Estimator:
             return _token_count(counted)
         if request.api.path != "chat/completions":
             return None
-        rendered = (await self._post("/apply-template", request.fields)).get("prompt")
-        if type(rendered) is str:
+        rendered = await self._rendered_prompt()
+        if rendered is not None:
             body: Json = {"content": rendered, "add_special": True}
         else:
             body = {
                 name: request.fields[name] for name in _TEMPLATE_FIELDS if name in request.fields
             }
         return _token_count(await self._post("/tokenize", body))
+
+    async def _rendered_prompt(self) -> str | None:
+        """Returns the prompt in the server's chat template, unless it is implausibly long."""
+        text = (await self._post("/apply-template", self._request.fields)).get("prompt")
+        max_length = 2 * self._request.size_bytes + limits.SMALL_BUFFER_BYTES
+        return text if type(text) is str and len(text) <= max_length else None
 
     async def _prompt_by_text(self) -> int | None:
         request = self._request
@@ -149,27 +160,30 @@ class Estimator:
         for name in (*CHOICE_FIELDS, "thinking_budget", "min_tokens"):
             if request.prompts == 1 or name != "n":
                 body.pop(name, None)
-        reader, parser = request.api.reader(request, tracker), EventParser()
+        reader = request.api.reader(request, tracker)
         with suppress(TimeoutError, UpstreamError, *NETWORK_ERRORS):
             async with asyncio.timeout(self._timeout_s):
                 response = await self._upstreams.post(request, request.api.path, body)
-                with closing(response):
+                with closing(self._upstreams.body_of(request, response)) as source:
+                    reader.parse = source.parse
                     if response.status == 200 and response.content_type == "application/json":
-                        reader.read_body(await read_all(response))
+                        reader.read_body(await source.read_all())
                     while response.status == 200 and not (tracker.prompt or reader.is_done):
-                        data = await response.content.readany()
-                        for event in parser.feed(data):
+                        data = await source.read()
+                        for event in source.split(data, reader.retained):
                             reader.read_event(event)
                         if not data:
                             break
         return tracker.prompt_tokens if tracker.prompt else None
 
-    async def _output(self, tracker: UsageTracker) -> int | None:
+    async def output(self, tracker: UsageTracker) -> int | None:
         """Returns the token count of the output that the model server has not counted.
 
         A stream can end inside a word, and a part of a word can take more tokens than all of it.
         So the last word counts as one token.
         """
+        if tracker.uncounted_bytes > limits.MAX_ENCODED_BYTES:
+            return None
         texts, words = [], 0
         for text in tracker.uncounted_texts():
             last = _LAST_WORD.search(text, max(0, len(text) - 64))
@@ -198,9 +212,9 @@ class Estimator:
         try:
             async with asyncio.timeout(self._timeout_s):
                 response = await self._upstreams.post(self._request, path, body)
-                with closing(response):
+                with closing(self._upstreams.body_of(self._request, response)) as source:
                     if response.status == 200 and response.content_type == "application/json":
-                        return parse_response(await read_all(response))
+                        return source.parse(await source.read_all())
         except TimeoutError:
             self._upstreams = None  # do not wait for it again
         except (UpstreamError, *NETWORK_ERRORS):

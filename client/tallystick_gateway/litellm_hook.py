@@ -43,7 +43,13 @@ from tallystick_gateway.api_keys import hash_of
 from tallystick_gateway.apis import CHAT, request_allowlist
 from tallystick_gateway.apis.chat import ChatReader
 from tallystick_gateway.billing.holds import Charge
-from tallystick_gateway.errors import ApiError, DatabaseUnavailable, JournalFull, invalid_request
+from tallystick_gateway.errors import (
+    ApiError,
+    DatabaseUnavailable,
+    JournalFull,
+    invalid_request,
+    log_failure,
+)
 from tallystick_gateway.json_codec import as_object
 from tallystick_gateway.paid_call import PaidCall
 from tallystick_gateway.routing.plan import Caller
@@ -122,6 +128,7 @@ class Refusal(HTTPException):
     def __init__(self, error: ApiError) -> None:
         super().__init__(error.status, error.body, error.headers)
         self.type = error.type
+        log_failure(error, "/v1/chat/completions")
 
 
 class Budgets(CustomLogger):  # type: ignore[misc]  # LiteLLM is not there when types are checked
@@ -182,6 +189,7 @@ class Budgets(CustomLogger):  # type: ignore[misc]  # LiteLLM is not there when 
         try:
             caller = await self._caller(hash_of(api_key))
         except ApiError as error:
+            log_failure(error, "authentication")
             raise HTTPException(error.status, error.message) from error  # LiteLLM needs a string
         return {"api_key": api_key, "key_alias": caller.name}
 
@@ -294,7 +302,7 @@ class Budgets(CustomLogger):  # type: ignore[misc]  # LiteLLM is not there when 
         headers = (data.get(_METADATA) or {}).get(_NAME)
         if not isinstance(headers, _ChargeHeaders):
             return None
-        return {f"x-tallystick-{name}": value for name, value in headers.items()}
+        return {f"x-tallystick-{name}": value for name, value in headers.items() if value}
 
     async def _open(self, hashed_key: str, data: dict[str, Any], call_type: str) -> _Call:
         """Places a hold for a request, and replaces the request's fields in `data` with their

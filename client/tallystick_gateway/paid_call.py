@@ -10,6 +10,7 @@ from tallystick_gateway import limits
 from tallystick_gateway.apis.base import Request
 from tallystick_gateway.billing.hold_journal import Used
 from tallystick_gateway.billing.holds import Charge, Hold
+from tallystick_gateway.billing.no_hold import NoHold
 from tallystick_gateway.billing.usage_tracker import UsageTracker
 from tallystick_gateway.estimates import Estimator
 from tallystick_gateway.metrics import Metrics
@@ -26,7 +27,7 @@ class PaidCall:
     def __init__(
         self,
         request: Request,
-        hold: Hold,
+        hold: Hold | NoHold,
         tracker: UsageTracker,
         estimator: Estimator,
         metrics: Metrics,

@@ -1,7 +1,6 @@
 """Chooses an upstream for a request, and places a hold for its maximum possible cost there."""
 
 import asyncio
-import logging
 import time
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
@@ -28,27 +27,29 @@ from tallystick_gateway.api_keys import hash_of
 from tallystick_gateway.apis.base import Api, Request
 from tallystick_gateway.billing.funds_wait_queue import MANDATE_EXCEEDED
 from tallystick_gateway.billing.holds import PAYMENT_IN_USE, Hold, Holds
+from tallystick_gateway.billing.no_hold import NoHold
 from tallystick_gateway.billing.payer import Allowance, Payee, Payer, read_allowance
 from tallystick_gateway.billing.pricing import Pricing
 from tallystick_gateway.errors import ApiError, ConfigurationError, FundsBusy, PaymentRefused
 from tallystick_gateway.estimates import Estimator, new_tracker, size_prompt
-from tallystick_gateway.fairness import LoopMonitor, ParseBudget
+from tallystick_gateway.fairness import LoopMonitor, ParseBudget, Share
 from tallystick_gateway.json_codec import Json
 from tallystick_gateway.mandates import Mandates
+from tallystick_gateway.memory import MemoryBudget
 from tallystick_gateway.metrics import Metrics
 from tallystick_gateway.paid_call import PaidCall
 from tallystick_gateway.providers import Member
 from tallystick_gateway.routing.catalog import Catalog, Upstream
 from tallystick_gateway.routing.plan import Caller, Plan
-from tallystick_gateway.settings import Settings
+from tallystick_gateway.settings import FREE, Settings
 from tallystick_gateway.shared_state import SharedState
 from tallystick_gateway.tokenizer import Tokenizer
 from tallystick_gateway.upstream import Upstreams
 from tallystick_gateway.x402 import ANONYMOUS, X402
 
-_LOG: Final = logging.getLogger("tallystick.gateway")
 # A provider's prices are missing or unusable. Its own choices can cause either.
 _NO_PRICES: Final = (Unpriced, InvalidArgument)
+_MEMORY_PER_BODY_BYTE: Final = 16  # so that one API key's share fits the largest parsed request
 _DAY_S: Final = 86_400  # longer than any ledger accepts an envelope
 
 
@@ -88,6 +89,9 @@ class Service:
         self.metrics = Metrics()
         self.monitor = LoopMonitor()
         self.parsing = ParseBudget()
+        self.memory = MemoryBudget(
+            max(settings.max_buffered_bytes, _MEMORY_PER_BODY_BYTE * settings.max_body_bytes)
+        )
         self._client = holds.client
         self._tokenizers: dict[str, Tokenizer] = {}
         self._encoding: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
@@ -179,6 +183,12 @@ class Service:
             if refusal.status == 402:
                 refusal = PaymentRequired(refusal, await self._offers(plan))
             raise refusal from None
+
+    def share(self, plan: Plan) -> Share:
+        """Returns the budgets for the responses of a plan's current upstream."""
+        provider = plan.upstream.provider
+        joined = "" if provider.payee.is_own else provider.name
+        return Share(self.memory, self.parsing, plan.caller.family, joined)
 
     async def list_prices(self, upstream: Upstream, caller: Caller) -> dict[Meter, int] | None:
         """Returns the caller's prices per million tokens at an upstream, if it has any."""
@@ -276,7 +286,7 @@ class Service:
         async with self._encoding.setdefault(caller.family, asyncio.Lock()):  # one thread each
             return await size_prompt(request, tokenizer)
 
-    async def _hold(self, plan: Plan, prompt_tokens: int) -> Hold:
+    async def _hold(self, plan: Plan, prompt_tokens: int) -> Hold | NoHold:
         request, caller, upstream = plan.request, plan.caller, plan.upstream
         payee = upstream.provider.payee
         if not upstream.provider.is_selling:  # since the request was parsed
@@ -320,22 +330,18 @@ class Service:
 
     async def _reserve(
         self, request: Request, payer: Payer, payee: Payee, pricing: Pricing, prompt_tokens: int
-    ) -> Hold:
+    ) -> Hold | NoHold:
         """Creates a hold. If the gateway chose the output token limit, lowers the limit as needed
-        to fit the payer's funds.
+        to fit the payer's funds. The gateway's own free models need no funds.
         """
         for attempts_left in reversed(range(limits.MAX_CAP_FITS)):
             amount = pricing.maximum(prompt_tokens, request.output_bound)
             try:
                 return await self.mandates.reserve(payer, payee, pricing, amount)
             except TallystickError as error:
-                if isinstance(error, CapExceeded) and pricing.quote and not pricing.is_redeemed:
-                    raise refusals.quote_limit() from error
-                if error.code == "EXPIRY_INVALID" and payer.signer is None:
-                    raise refusals.mandate_ends_too_soon() from error
-                is_shortage = isinstance(error, FundsRefused | LimitExceeded | FundsBusy)
-                if not (is_shortage or error.code == MANDATE_EXCEEDED):
-                    raise
+                _raise_unless_shortage(error, payer, pricing)
+                if payee.is_own and _is_free(request, pricing):
+                    return NoHold()
                 allowance = await self._allowance(payer, payee, error)
                 is_busy = refusals.is_busy(error)
                 fit = 0
@@ -389,11 +395,9 @@ class Service:
 
     def _refusal(self, error: TallystickError, caller: Caller) -> ApiError:
         refusal = refusals.for_hold(error, is_x402=caller.payer is None)
-        if refusal.code == "payments_unavailable":
-            if self.monitor.has_lagged:
-                return refusals.overloaded()
-            if not self.holds.is_unreachable:
-                _LOG.error("Cannot create a hold: %s", error)
+        if refusal.code == "payments_unavailable" and self.monitor.has_lagged:
+            return refusals.overloaded()
+        refusal.reason = str(error)
         return refusal
 
     async def _offers(self, plan: Plan) -> list[dict[str, object]]:
@@ -426,6 +430,25 @@ class Service:
         discount = caller.payer.discount
         by_card = None if discount else quotes.card_pricing(prices)
         return by_card or quotes.pricing(prices, caller.principal, discount)
+
+
+def _raise_unless_shortage(error: TallystickError, payer: Payer, pricing: Pricing) -> None:
+    """Raises the error of a refused hold, unless a smaller hold could succeed."""
+    if isinstance(error, CapExceeded) and pricing.quote and not pricing.is_redeemed:
+        raise refusals.quote_limit() from error
+    if error.code == "EXPIRY_INVALID" and payer.signer is None:
+        raise refusals.mandate_ends_too_soon() from error
+    is_shortage = isinstance(error, FundsRefused | LimitExceeded | FundsBusy)
+    if not (is_shortage or error.code == MANDATE_EXCEEDED):
+        raise error
+
+
+def _is_free(request: Request, pricing: Pricing) -> bool:
+    """Whether a model is free on every meter, at any length and time."""
+    if request.route.prices is not None:
+        return {*request.route.prices.values()} == {FREE}
+    card, model = pricing.card, pricing.terms.model
+    return card is not None and not any(x.price for x in card.lines if x.model == model)
 
 
 def _is_above(pricing: Pricing, request: Request, ceilings: Mapping[Group, int]) -> bool:

@@ -22,13 +22,17 @@ import aiohttp
 from tallystick_gateway import limits
 from tallystick_gateway.apis.base import Request
 from tallystick_gateway.apis.upstream_errors import CONTEXT_LENGTH, upstream_error
-from tallystick_gateway.errors import UpstreamError, malformed_response
-from tallystick_gateway.json_codec import Json, as_object, dumps, objects_in, parse_response
+from tallystick_gateway.errors import UpstreamError
+from tallystick_gateway.fairness import ParseBudget, Share
+from tallystick_gateway.json_codec import Json, as_object, dumps, objects_in
+from tallystick_gateway.memory import MemoryBudget
 from tallystick_gateway.settings import Route
+from tallystick_gateway.upstream_body import UpstreamBody
 
 _LOG: Final = logging.getLogger("tallystick.gateway")
 NETWORK_ERRORS: Final = (aiohttp.ClientError, OSError, UnicodeError)  # the last for host names
 _LOOPBACK: Final = frozenset({"127.0.0.1", "localhost", "::1"})
+_MODEL_CHARACTERS: Final = 256
 _CAP_NAMES: Final = ("max_tokens", "max_completion_tokens")
 _RUNNING_USAGE: Final = "continuous_usage_stats"
 _NUMBER: Final = re.compile(r"\b[0-9]{3,9}\b")
@@ -69,7 +73,9 @@ class Upstreams:
             auto_decompress=False,  # no compression is requested, so nothing can blow up
             cookie_jar=aiohttp.DummyCookieJar(),  # a cookie would pass between customers
             trace_configs=[tracing],
+            read_bufsize=limits.STREAM_SLICE_BYTES,
         )
+        self._budgets = MemoryBudget(limits.MODEL_LISTS_BYTES), ParseBudget()  # outside calls
         self._cap_names: dict[tuple[str, str], str] = {}  # detected, by server and model
         self._checks: dict[str, tuple[float, asyncio.Task[ServerStatus]]] = {}
 
@@ -158,15 +164,20 @@ class Upstreams:
             trace_request_ctx={"attempt": attempt},
         )
 
+    def body_of(self, request: Request, response: aiohttp.ClientResponse) -> UpstreamBody:
+        return UpstreamBody(response, request.share or Share(*self._budgets, ""))
+
     async def error_of(self, request: Request, response: aiohttp.ClientResponse) -> UpstreamError:
         """Reads and logs an error response, and returns the client's error."""
         body: Json = {}
-        with closing(response), suppress(UpstreamError, *NETWORK_ERRORS):
-            data = (await read_all(response, limit=limits.MAX_ERROR_BYTES)).strip()
-            body = parse_response(data.removeprefix(b"[").removesuffix(b"]"))  # Gemini's is a list
+        source = self.body_of(request, response)
+        with closing(source), suppress(UpstreamError, *NETWORK_ERRORS):
+            data = (await source.read_all(limit=limits.MAX_ERROR_BYTES)).strip()
+            body = source.parse(data.removeprefix(b"[").removesuffix(b"]"))  # Gemini's is a list
         retry_after = response.headers.get("Retry-After", "")
         error = upstream_error(request.route, request.model, body, response.status, retry_after)
-        _LOG.warning("%s answered %d: %s", request.route.upstream, response.status, error.code)
+        reason = f"{error.code}. {error.message}" if error.is_denial else error.code
+        _LOG.warning("%s answered %d: %s", request.route.upstream, response.status, reason)
         return error
 
     def unreachable(self, route: Route, error: BaseException) -> UpstreamError:
@@ -185,12 +196,13 @@ class Upstreams:
         for address, route in {route.upstream: route for route in routes}.items():
             started, check = self._checks.get(address, (0.0, None))
             if check is None or (check.done() and now > started + limits.UPSTREAM_CHECK_CACHE_S):
-                check = asyncio.create_task(self._check(route))
+                share = Share(*self._budgets, "")
+                check = asyncio.create_task(share.run(self._check(route, share)))
                 self._checks[address] = now, check
             checks[address] = check
         return {address: await asyncio.shield(check) for address, check in checks.items()}
 
-    async def _check(self, route: Route) -> ServerStatus:
+    async def _check(self, route: Route, share: Share) -> ServerStatus:
         status = ServerStatus(is_up=False)
         with suppress(TimeoutError, UpstreamError, *NETWORK_ERRORS):
             async with (
@@ -204,27 +216,10 @@ class Upstreams:
             ):
                 status = ServerStatus(response.status not in {502, 503, 504})
                 if response.status == 200:
-                    listing = parse_response(await read_all(response, limit=limits.MAX_EVENT_BYTES))
+                    with closing(UpstreamBody(response, share)) as source:
+                        listing = source.parse(await source.read_all(limit=limits.MAX_EVENT_BYTES))
                     status = ServerStatus(is_up=True, context_lengths=_context_lengths(listing))
         return status
-
-
-async def read_all(
-    response: aiohttp.ClientResponse, start: bytes = b"", limit: int = limits.MAX_RESPONSE_BYTES
-) -> bytes:
-    """Reads the rest of a response's body, and returns it appended to the bytes already read,
-    `start`.
-
-    Raises:
-        UpstreamError: It is longer than `limit`.
-    """
-    parts, size = [start], len(start)
-    while data := await response.content.readany():
-        parts.append(data)
-        size += len(data)
-        if size > limit:
-            raise malformed_response()
-    return b"".join(parts)
 
 
 async def _on_sent(_: aiohttp.ClientSession, context: SimpleNamespace, __: object) -> None:
@@ -293,12 +288,12 @@ def _context_lengths(listing: Json) -> dict[str, int]:
     OpenRouter, Groq or llama.cpp.
     """
     found = {}
-    models = objects_in(listing.get("data"))
+    models = objects_in(listing.get("data"))[: limits.MAX_LISTED_MODELS]
     for model in models:
         names = ("max_model_len", "context_length", "context_window")
         lengths = (*map(model.get, names), as_object(model.get("meta")).get("n_ctx"))
         if length := next((each for each in lengths if type(each) is int and each > 0), None):
-            found[str(model.get("id"))] = length
+            found[str(model.get("id"))[:_MODEL_CHARACTERS]] = length
             if len(models) == 1:
                 found[""] = length  # such a server often accepts any name
     return found

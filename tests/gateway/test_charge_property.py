@@ -84,6 +84,7 @@ class Case:
 )
 async def test_no_cut_or_split_costs_more_than_the_whole_answer(place, monkeypatch, seeds):
     monkeypatch.setattr(limits, "DRAIN_S", 0.01)
+    monkeypatch.setattr(limits, "MAX_USAGE_WAIT_S", 0.01)
     monkeypatch.setattr(limits, "KEEP_ALIVE_S", 0.03)
     count = save_tokenizer(place.directory)
     await place.market.client.names.ensure(

@@ -190,6 +190,7 @@ async def test_a_prompt_beyond_its_hold_stops_the_stream(place):
 )
 async def test_a_cancelled_call_is_counted_by_its_server(place, monkeypatch, mode, path, probes):
     monkeypatch.setattr(limits, "DRAIN_S", 0.05)
+    monkeypatch.setattr(limits, "MAX_USAGE_WAIT_S", 0.05)
     place.model.mode, place.model.tokens, place.model.cached_tokens = mode, 50, 30
     route = AT_END | await finer_prices(place) | {"cap_field": "max_completion_tokens"}
     async with Gateway(place.settings(route)) as gateway:

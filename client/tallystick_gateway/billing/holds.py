@@ -56,6 +56,7 @@ from tallystick import (
     Usage,
     X402Payment,
 )
+from tallystick.statements._charges import billed
 from tallystick_gateway import limits
 from tallystick_gateway.billing.funds_wait_queue import WaitQueue
 from tallystick_gateway.billing.hold_journal import Journal, OpenHold, Used
@@ -192,7 +193,7 @@ class Hold:
                     deadline_s=limits.END_DEADLINE_S,
                 )
                 receipt = await self._holds.end(self, capture, amount)
-                return Charge(min(amount, self.amount), receipt, max(0, amount - self.amount))
+                return Charge(billed(amount, self.amount), receipt, max(0, amount - self.amount))
         await self._holds.end(self, None)
         return Charge()
 

@@ -4,8 +4,9 @@ Before a caller is known, only its headers are looked at. Prompts and responses 
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable
-from contextlib import closing
+import logging
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import closing, contextmanager, suppress
 from dataclasses import replace
 from typing import Final
 
@@ -18,7 +19,14 @@ from tallystick_gateway import limits, refusals
 from tallystick_gateway.api_keys import PREFIX
 from tallystick_gateway.apis import APIS, CHAT, MESSAGES
 from tallystick_gateway.apis.base import Api, Request
-from tallystick_gateway.errors import ApiError, DatabaseUnavailable, UpstreamError, log_bug
+from tallystick_gateway.billing.call_history import CallHistory
+from tallystick_gateway.errors import (
+    ApiError,
+    DatabaseUnavailable,
+    UpstreamError,
+    log_bug,
+    log_failure,
+)
 from tallystick_gateway.estimates import count_tokens_body
 from tallystick_gateway.fairness import CallSlots, RateLimit
 from tallystick_gateway.http import customer, status
@@ -27,13 +35,15 @@ from tallystick_gateway.http.console_proxy import ConsoleProxy, is_for_console
 from tallystick_gateway.http.exchange import Disconnected, Exchange
 from tallystick_gateway.http.relay import Relay
 from tallystick_gateway.http.responder import Responder
-from tallystick_gateway.json_codec import Json, JsonLimits, dumps, parse_request, parse_response
+from tallystick_gateway.json_codec import Json, JsonLimits, dumps, parse_request
+from tallystick_gateway.memory import Allocation, size_of
 from tallystick_gateway.routing.plan import Caller, Plan
 from tallystick_gateway.routing.preferences import PROVIDER_HEADER
 from tallystick_gateway.service import PaymentRequired, Service
-from tallystick_gateway.upstream import NETWORK_ERRORS, Upstreams, read_all
+from tallystick_gateway.upstream import NETWORK_ERRORS, Upstreams
 from tallystick_gateway.x402 import ANONYMOUS, claimed_principal
 
+_LOG: Final = logging.getLogger("tallystick.gateway")
 _COUNT_TOKENS: Final = "/v1/messages/count_tokens"
 _MODELS: Final = "/v1/models"
 _PAYMENT: Final = "payment-signature"
@@ -57,7 +67,8 @@ class Application:
         self._service = service
         self._upstreams = upstreams
         self._admin = AdminApi(service)
-        self._console = ConsoleProxy(console_socket) if console_socket else None
+        self._console = ConsoleProxy(console_socket, settings.console) if console_socket else None
+        self._history = CallHistory(service.holds.client)
         self._reads = RateLimit(limits.MAX_READS_PER_MINUTE)
         self._slots = CallSlots(settings.max_calls, settings.max_calls_each)
         self._parsing = service.parsing
@@ -65,6 +76,7 @@ class Application:
         self._counts = RateLimit(limits.MAX_COUNTS_PER_MINUTE)
         self._calls: dict[asyncio.Task[None], Exchange] = {}
         self._is_stopping = False
+        self._statuses: dict[str, Json] = {}  # the latest of /health and /ready
         self._ledger = status.LedgerProbe(service.holds.client)
         self._with_cors = CORSMiddleware(  # the API ignores cookies, so any origin is safe
             self._handle,
@@ -74,6 +86,9 @@ class Application:
             expose_headers=_EXPOSED_HEADERS,
         )
         service.metrics.gauge("calls", "Calls that are running", lambda: self._slots.in_use)
+        service.metrics.gauge(
+            "buffered_bytes", "Memory of requests and responses", lambda: service.memory.used_bytes
+        )
         service.metrics.gauge("overloaded", "1 while overloaded", lambda: self.is_overloaded)
 
     @property
@@ -112,8 +127,10 @@ class Application:
             return
         except ApiError as error:
             await _send_error(exchange, error)
-        except DatabaseUnavailable:
-            await _send_error(exchange, refusals.database_unavailable())
+        except DatabaseUnavailable as error:
+            refusal = refusals.database_unavailable()
+            refusal.reason = str(error)
+            await _send_error(exchange, refusal)
         except Exception as error:  # noqa: BLE001 - uvicorn would log its message
             log_bug(error)
             if not exchange.responder.has_started:
@@ -156,12 +173,20 @@ class Application:
             raise refusals.unauthorized()
         return Caller("", principal)
 
+    @contextmanager
+    def _admitted(self, exchange: Exchange, caller: Caller) -> Iterator[Allocation]:
+        """Occupies one of the caller's slots, and yields the memory for its request."""
+        self._parsing.note_caller(caller.family)
+        memory = Allocation(self._service.memory, {caller.family: 1})
+        with self._slots.slot(caller.family), exchange.keep_open(), closing(memory):
+            yield memory
+
     async def _call(self, exchange: Exchange) -> None:
         caller = await self._authenticate(exchange.headers)
         if self._service.monitor.is_overloaded:
             raise refusals.overloaded()
-        with self._slots.slot(caller.family), exchange.keep_open():
-            plan = await self._parse(exchange, _CALLS[exchange.scope["path"]], caller)
+        with self._admitted(exchange, caller) as memory:
+            plan = await self._parse(exchange, _CALLS[exchange.scope["path"]], caller, memory)
             # In a task of its own, the call is settled even if the web server cancels this one.
             task = asyncio.create_task(self._serve(exchange, plan))
             self._calls[task] = exchange
@@ -175,14 +200,17 @@ class Application:
             finally:
                 watcher.cancel()
 
-    async def _parse(self, exchange: Exchange, api: Api, caller: Caller) -> Plan:
+    async def _parse(
+        self, exchange: Exchange, api: Api, caller: Caller, memory: Allocation
+    ) -> Plan:
         """Reads and validates a request, and verifies the signature of any x402 payment."""
         settings, x402, limit = self._service.settings, self._service.x402, _JSON_LIMITS
         size = settings.max_body_bytes
         if caller.payer is None:
             size, limit = min(size, settings.max_x402_body_bytes), _X402_JSON_LIMITS
-        body = await exchange.body(size)
+        body = await exchange.body(size, memory=memory)
         await self._parsing.wait(caller.family)
+        caller = await self._authenticate(exchange.headers)  # the key may have changed meanwhile
         with self._parsing.spend(caller.family):
             if x402 is not None and _PAYMENT in exchange.headers:
                 payment = x402.parse(exchange.headers[_PAYMENT])
@@ -190,7 +218,11 @@ class Application:
                 is_quoted = terms is not None and any(terms.quote)
                 principal = payment.principal if is_quoted else ANONYMOUS
                 caller = replace(caller, principal=principal, payment=payment)
-            return self._service.plan(api, parse_request(body, limit), exchange.headers, caller)
+            given = parse_request(body, limit)
+            # The second term is for the copy that is sent upstream.
+            if len(body) >= limits.BULK_BYTES and not memory.resize(size_of(given) + len(body)):
+                raise refusals.too_many_bytes()
+            return self._service.plan(api, given, exchange.headers, caller)
 
     async def _serve(self, exchange: Exchange, plan: Plan) -> None:
         """Tries upstreams until one serves the call, or no other may be tried."""
@@ -198,13 +230,16 @@ class Application:
         offender = caller.family if caller.payment is None else caller.payment.principal
         if wait_s := self._abandoned.wait_s(offender):
             message = (
-                "Too many of your requests disconnected before any output was sent. Increase your "
-                "client's timeout."
+                "Too many of your requests disconnected and left output unpaid. Increase your "
+                "client's timeout, or let responses finish."
             )
             raise refusals.rate_limited(message, wait_s, "too_many_abandoned")
         while True:
             failed = exchange.relay
             try:
+                if failed is not None:
+                    with suppress(DatabaseUnavailable):  # an outage does not end running calls
+                        await self._authenticate(exchange.headers)
                 call = await self._service.open(plan)
             except ApiError as error:
                 if failed is None:
@@ -219,7 +254,8 @@ class Application:
                 relay.client_left()
             if self._is_stopping:
                 relay.abort(refusals.shutting_down())
-            if await relay.run(on_abandoned=lambda: self._abandoned.add(offender)):
+            share = call.request.share = self._service.share(plan)
+            if await share.run(relay.run(on_abandoned=lambda: self._abandoned.add(offender))):
                 return
 
     async def _customer(self, exchange: Exchange) -> None:
@@ -232,7 +268,7 @@ class Application:
             )
         self._reads.add(caller.family)
         with self._slots.slot(caller.family), exchange.keep_open():
-            await customer.handle(self._service, exchange, caller.payer)
+            await customer.handle(self._service, exchange, caller.payer, self._history)
 
     async def _count_tokens(self, exchange: Exchange) -> None:
         """Forwards a `count_tokens` request to the model server. The endpoint is free, so it
@@ -244,8 +280,8 @@ class Application:
         if wait_s := self._counts.wait_s(caller.family):
             raise refusals.rate_limited("Too many requests to count tokens.", wait_s)
         self._counts.add(caller.family)
-        with self._slots.slot(caller.family), exchange.keep_open():
-            plan = await self._parse(exchange, MESSAGES, caller)
+        with self._admitted(exchange, caller) as memory:
+            plan = await self._parse(exchange, MESSAGES, caller, memory)
             if len(plan.candidates) > 1 or plan.preferences.max_prices:
                 await self._service.rank(plan)
             while True:
@@ -253,8 +289,10 @@ class Application:
                 plan.attempts += 1
                 exchange.responder.name_dropped(request.prompt.dropped)
                 exchange.responder.headers[PROVIDER_HEADER] = plan.upstream.provider.name
+                share = request.share = self._service.share(plan)
                 try:
-                    return await exchange.responder.json(200, dumps(await self._count(request)))
+                    counted = dumps(await share.run(self._count(request)))
+                    return await exchange.responder.json(200, counted)
                 except UpstreamError as error:
                     if error.is_about_request or not plan.may_fall_back:
                         raise
@@ -263,13 +301,13 @@ class Application:
         path, body = _COUNT_TOKENS.removeprefix("/v1/"), count_tokens_body(request)
         try:
             async with asyncio.timeout(limits.MAX_COUNT_TIMEOUT_S):
-                with closing(await self._upstreams.post(request, path, body)) as response:
-                    if response.status != 200:
-                        raise await self._upstreams.error_of(request, response)
-                    data = await read_all(response, limit=limits.MAX_ERROR_BYTES)
+                response = await self._upstreams.post(request, path, body)
+                if response.status != 200:
+                    raise await self._upstreams.error_of(request, response)
+                with closing(self._upstreams.body_of(request, response)) as source:
+                    counted = source.parse(await source.read_all(limit=limits.MAX_ERROR_BYTES))
         except NETWORK_ERRORS as error:
             raise self._upstreams.unreachable(request.route, error) from None
-        counted = parse_response(data)
         if type(counted.get("input_tokens")) is not int:
             raise UpstreamError(502, "bad_upstream", "The model server returned no token count.")
         return counted
@@ -288,15 +326,23 @@ class Application:
         code, body = await status.health(
             self._service, self._upstreams, is_overloaded=self.is_overloaded
         )
-        await exchange.responder.json(code, dumps(body))
+        await self._send_status(exchange, code, body)
 
     async def _ready(self, exchange: Exchange) -> None:
         code, body = await status.ready(self._service, self._upstreams, self._ledger)
+        await self._send_status(exchange, code, body)
+
+    async def _send_status(self, exchange: Exchange, code: int, body: Json) -> None:
+        path = exchange.scope["path"]
+        if code >= 500 and body != self._statuses.get(path):  # probes repeat every few seconds
+            _LOG.warning("%r failed with %d: %s", path, code, body)
+        self._statuses[path] = body
         await exchange.responder.json(code, dumps(body))
 
 
 async def _send_error(exchange: Exchange, error: ApiError) -> None:
     """Sends an error in the format of the API that was called."""
+    log_failure(error, exchange.scope["path"])
     is_anthropic = exchange.scope["path"].startswith("/v1/messages")
     api = MESSAGES if is_anthropic or "anthropic-version" in exchange.headers else CHAT
     headers = error.headers

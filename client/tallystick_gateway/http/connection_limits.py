@@ -38,6 +38,13 @@ class IdleConnections:
         self._capacity = capacity
         self._unused: dict[Connection, float] = {}
         self._used: dict[Connection, float] = {}
+        self._discarded_until = 0.0
+
+    def discard(self, size_bytes: int, now: float) -> float:
+        """Counts bytes of a refused request, and returns when its connection may read again."""
+        start = max(self._discarded_until, now)
+        self._discarded_until = start + size_bytes / limits.DISCARDED_BYTES_PER_S
+        return self._discarded_until
 
     def add(self, connection: "Connection", *, has_served: bool) -> None:
         self.remove(connection)
@@ -73,7 +80,7 @@ class Connection(HttpToolsProtocol):
         self._header_bytes = 0  # received outside a body; counts trailers, too
         self._body_bytes = self._body_chunks = 0
         self._replay = b""  # the head of a request, without its offer to upgrade
-        self._has_served = False
+        self._has_served = self._is_in_body = False
         self._calls = 0  # the next one can start while the last one is cleaning up
         self._stalled: asyncio.TimerHandle | None = None
 
@@ -112,6 +119,13 @@ class Connection(HttpToolsProtocol):
                 self.transport.close()
             if self.transport.is_closing():
                 return
+        if self._is_in_body and self.cycle.response_complete:
+            self.flow.pause_reading()
+            self.loop.call_at(self._idle.discard(len(data), self.loop.time()), self._resume)
+
+    def _resume(self) -> None:
+        if not self.transport.is_closing():
+            self.flow.resume_reading()
 
     def _parse(self, data: bytes) -> None:
         super().data_received(b"")  # cancels uvicorn's keep-alive timer
@@ -166,6 +180,7 @@ class Connection(HttpToolsProtocol):
         self._header_bytes = 0
         self._body_bytes += len(body)
         self._body_chunks += 1
+        self._is_in_body = True
         is_endless = self.cycle.response_complete and self._body_bytes > limits.MAX_DISCARDED_BYTES
         if (
             is_endless
@@ -179,11 +194,13 @@ class Connection(HttpToolsProtocol):
         """Handles the end of a request, unless the request will be parsed again without its
         `Upgrade` header.
         """
+        self._is_in_body = False
         if not self._replay:
             super().on_message_complete()
 
     def on_response_complete(self) -> None:
         """Restarts the connection's idle timer after a response."""
+        self.cycle.body = bytearray()  # what a refused request has already sent
         super().on_response_complete()
         self._mark_idle()
 

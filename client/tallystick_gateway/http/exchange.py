@@ -8,10 +8,11 @@ from typing import TYPE_CHECKING
 from starlette.datastructures import Headers, QueryParams
 from starlette.types import Receive, Scope
 
-from tallystick_gateway import limits
+from tallystick_gateway import limits, refusals
 from tallystick_gateway.errors import ApiError, invalid_request
 from tallystick_gateway.http.connection_limits import CONNECTION
 from tallystick_gateway.http.responder import Responder
+from tallystick_gateway.memory import Allocation
 
 if TYPE_CHECKING:
     from tallystick_gateway.http.relay import Relay
@@ -51,26 +52,29 @@ class Exchange:
         connection = self.scope.get("state", {}).get(CONNECTION)
         return nullcontext() if connection is None else connection.busy(is_call=is_call)
 
-    async def body(self, limit: int, timeout_s: float | None = None) -> bytes:
+    async def body(
+        self, limit: int, timeout_s: float | None = None, memory: Allocation | None = None
+    ) -> bytes:
         """Reads the request body, up to `limit` bytes.
 
         Raises:
-            ApiError: It is too large, or too slow.
+            ApiError: It is too large or too slow, or `memory` cannot grow to twice its size.
             Disconnected: The client left.
         """
-        parts, size = [], 0
-        is_too_large = int(self.headers.get("content-length", 0)) > limit
+        data, announced = bytearray(), int(self.headers.get("content-length", 0))
+        is_too_large = announced > limit
         try:
             async with asyncio.timeout(timeout_s or limits.CLIENT_TIMEOUT_S):
                 while not is_too_large:
+                    if memory is not None and not memory.resize(2 * max(announced, len(data))):
+                        raise refusals.too_many_bytes()
                     message = await self.receive()
                     if message["type"] == "http.disconnect":
                         raise Disconnected
-                    parts.append(message.get("body", b""))
-                    size += len(parts[-1])
-                    is_too_large = size > limit
+                    data += message.get("body", b"")
+                    is_too_large = len(data) > limit
                     if not is_too_large and not message.get("more_body"):
-                        return b"".join(parts)
+                        return bytes(data)
         except TimeoutError:
             raise ApiError(408, "request_timeout", "The request did not arrive in time.") from None
         raise ApiError(413, "request_too_large", f"The request body exceeds {limit:,} bytes.")

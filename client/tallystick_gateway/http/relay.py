@@ -12,6 +12,7 @@ matter how it ends.
 | they fail later | what was delivered |
 | the client disconnects before any output | the prompt, if the request reached the server |
 | it disconnects later | the final usage if that arrives in time, else what was delivered |
+| it disconnects while a cache discount is at stake | see `stopped_call.py` |
 | the usage outgrows a hold that cannot grow | the hold at most; the response is cut off |
 
 A relay is one attempt. If its server fails before the first token, the client has seen nothing of
@@ -24,12 +25,9 @@ from collections.abc import Callable
 from math import inf
 from typing import Final
 
-import aiohttp
-
 from tallystick import Usage
 from tallystick_gateway import limits, refusals
 from tallystick_gateway.apis.base import Summary
-from tallystick_gateway.apis.sse import EventParser
 from tallystick_gateway.apis.upstream_errors import broke_off
 from tallystick_gateway.billing.hold_journal import Used
 from tallystick_gateway.billing.holds import Charge
@@ -38,6 +36,7 @@ from tallystick_gateway.errors import (
     JournalFull,
     UpstreamError,
     log_bug,
+    log_failure,
     malformed_response,
 )
 from tallystick_gateway.http.responder import Responder
@@ -46,7 +45,9 @@ from tallystick_gateway.paid_call import PaidCall
 from tallystick_gateway.routing.plan import Plan
 from tallystick_gateway.routing.preferences import PROVIDER_HEADER
 from tallystick_gateway.service import Service
-from tallystick_gateway.upstream import NETWORK_ERRORS, Attempt, Upstreams, read_all
+from tallystick_gateway.stopped_call import StoppedCall
+from tallystick_gateway.upstream import NETWORK_ERRORS, Attempt, Upstreams
+from tallystick_gateway.upstream_body import UpstreamBody
 
 _LOG: Final = logging.getLogger("tallystick.gateway")
 _BLANK: Final = b"\xef\xbb\xbf \t\r\n"  # may precede JSON: a byte-order mark, or keep-alives
@@ -75,9 +76,11 @@ class Relay:
         self._tracker = call.tracker
         self._reader = call.request.api.reader(call.request, call.tracker)
         self._attempt = Attempt()
-        self._response: aiohttp.ClientResponse | None = None
+        self._body: UpstreamBody | None = None
+        self._stopped: StoppedCall | None = None
+        self._on_abandoned: Callable[[], None] | None = None  # until it is called
         self._is_json = False  # whether the upstream response is a body instead of a stream
-        self._preamble = b""  # events before the first token
+        self._preamble = bytearray()  # events before the first token
         self._error: ApiError | None = None
         self._has_delivered = self._has_left = self._is_cut = self._is_unrecorded = False
         self._loop = asyncio.get_running_loop()
@@ -99,8 +102,29 @@ class Relay:
             return
         self._has_left = True
         self._responder.abandon()
-        if not self._request.route.finish_abandoned:
+        if not self._request.route.finish_abandoned and not self._read_on():
             self._drain(is_useful=self._has_delivered)
+
+    def _read_on(self) -> bool:
+        """Starts to wait for the usage if a cache discount depends on it, and returns whether."""
+        is_running = self._deadline is not None and self._attempt.was_sent and not self._is_cut
+        is_unknown = self._request.api.generates and not self._tracker.knows_cache_hit
+        if not (is_running and is_unknown and self._upstream.waits_for_usage):
+            return False
+        stopped = StoppedCall(self._call, has_delivered=self._has_delivered)
+        if not stopped.has_discount_at_stake:
+            return False
+        self._stopped = stopped
+        self._stop_reading(stopped.timeout_s)
+        if not self._has_delivered:
+            self._count_abandoned()
+        return True
+
+    def _count_abandoned(self) -> None:
+        if self._on_abandoned is not None:
+            self._on_abandoned()
+            self._on_abandoned = None
+            self._service.metrics.abandoned.labels(self._request.model).inc()
 
     def abort(self, error: ApiError) -> None:
         """Ends the call immediately, treating it as a failure of the model server or the
@@ -113,12 +137,13 @@ class Relay:
     async def run(self, on_abandoned: Callable[[], None]) -> bool:
         """Relays the response, and settles the hold.
 
-        Calls `on_abandoned` if a disconnect before any output cancels the upstream request.
+        Calls `on_abandoned` if the client disconnects before any output, or leaves output unpaid.
 
         Returns:
             False if the attempt failed and another upstream may be tried. Then nothing was sent:
             call `send_failure` if there is no further attempt.
         """
+        self._on_abandoned = on_abandoned
         if self._caller.payment is not None:
             self._responder.headers["payment-response"] = self._caller.payment.response
         if not self._may_fall_back:
@@ -128,9 +153,9 @@ class Relay:
         try:
             await self._read()
             self._judge_upstream()
-            if self._response is not None and not self._reader.is_done:
-                self._response.close()
-            used = await self._usage(on_abandoned)
+            if self._body is not None and not self._reader.is_done:
+                self._body.response.close()
+            used = await self._usage()
         except Exception as error:  # noqa: BLE001 - a bug must not leak the hold
             log_bug(error)
             self._error, used = refusals.internal_error(), self._call.hold.recorded
@@ -138,6 +163,7 @@ class Relay:
             charge = await self._call.settle(used)
             has_failed = isinstance(self._error, UpstreamError) and not self._error.is_about_request
             if has_failed and self._may_fall_back and used is None and not self._has_left:
+                self._give_way()
                 return False
             await self._finish(used, charge)
             return True
@@ -145,20 +171,28 @@ class Relay:
             self._upstream.health.running -= 1
             if self._timer is not None:
                 self._timer.cancel()
-            if self._response is not None:
-                self._response.close()  # its end has usually arrived, so it returns to the pool
+            if self._body is not None:
+                self._body.close()
+
+    def _give_way(self) -> None:
+        """Prepares for the next attempt, and frees what this one has read."""
+        if isinstance(self._error, UpstreamError) and self._error.needs_other_account:
+            self._plan.allow_another_attempt()
+        self._reader = self._request.api.reader(self._request, self._tracker)
+        self._preamble.clear()
+        self._tracker.unknown_fields.clear()
 
     async def send_failure(self, instead: ApiError | None) -> None:
         """Sends the error of this failed attempt, or another one in its place."""
-        if instead is not None:
-            self._error, self._reader.failed_in_stream = instead, False
+        self._error = instead or self._error
         await self._finish(None, Charge())
 
     def _commit(self) -> None:
         """Makes this attempt the last one, and names it in the response's headers."""
         self._may_fall_back = False
         self._plan.commit()
-        self._responder.headers["x-tallystick-hold"] = self._request.id
+        if self._request.id:
+            self._responder.headers["x-tallystick-hold"] = self._request.id
         self._responder.headers[PROVIDER_HEADER] = self._upstream.provider.name
 
     def _note_first_token(self) -> None:
@@ -182,6 +216,8 @@ class Relay:
             outcome = "refused" if error.is_refusal or error.status < 500 else "failed"
             if outcome == "failed":
                 health.failed(self._caller.customer)
+            elif error.is_denial:  # for alerts only, because a request can provoke one
+                outcome = "failed"
         if outcome:
             self._service.metrics.attempts.labels(self._upstream.provider.name, outcome).inc()
 
@@ -191,15 +227,20 @@ class Relay:
             return
         try:
             async with asyncio.timeout(None) as self._deadline:
-                self._response = await self._upstreams.call(self._request, self._attempt)
-                await self._read_response(self._response)
-                if not self._reader.is_complete:
+                response = await self._upstreams.call(self._request, self._attempt)
+                self._body = self._upstreams.body_of(self._request, response)
+                self._reader.parse = self._body.parse
+                await self._read_response(self._body)
+                if not (self._reader.is_complete or self._has_stopped_usage):
                     raise broke_off()
         except JournalFull:
             self._error, self._reader.is_complete = refusals.journal_full(), False
             self._is_unrecorded = True
+        except RecursionError:
+            self._error, self._reader.is_complete = malformed_response(), False
         except ApiError as error:
-            if self._response is not None:
+            error.__traceback__ = error.__context__ = None  # these refer to the response's data
+            if self._body is not None:
                 _LOG.warning("%s failed: %s", self._request.route.upstream, error.code)
             self._error, self._reader.is_complete = error, False
         except NETWORK_ERRORS as error:  # includes TimeoutError
@@ -210,29 +251,35 @@ class Relay:
         if self._reader.is_complete:
             self._error = None  # at most the final usage or the last event is missing
 
-    async def _read_response(self, response: aiohttp.ClientResponse) -> None:
+    @property
+    def _has_stopped_usage(self) -> bool:
+        return self._stopped is not None and self._tracker.knows_cache_hit
+
+    async def _read_response(self, body: UpstreamBody) -> None:
         """Reads the model server's response as JSON or as server-sent events, without relying on
         its content type.
         """
-        content, data = response.content, b""
+        content, data, reader = body.response.content, b"", self._reader
         while not data.lstrip(_BLANK) and not content.at_eof():
             if not self._request.streams_upstream:  # its headers or blanks show that it is alive
                 self._silent_since = self._loop.time()
-            data = data[-1_024:] + await content.readany()
+            data = data[-1_024:] + await body.read()
         self._is_json = data.lstrip(_BLANK).startswith((b"{", b"["))
         if self._is_json:
-            body = await read_all(response, data.lstrip(_BLANK))
-            await self._read_events([body], self._reader.read_body)
+            await self._read_events([await body.read_all(data.lstrip(_BLANK))], reader.read_body)
             return
-        parser, size = EventParser(), 0
-        while data and not self._reader.is_done:
-            if events := parser.feed(data):
-                await self._read_events(events, self._reader.read_event)
+        size = 0
+        while data:
+            if events := body.split(data, lambda: [reader.retained(), self._preamble]):
+                await self._read_events(events, reader.read_event)
             size = 0 if self._has_delivered else size + len(data)
             if size > limits.MAX_RESPONSE_BYTES or self._tracker.is_runaway:
                 raise malformed_response()
-            if not self._reader.is_done:
-                data = await content.readany()
+            if reader.is_done or self._has_stopped_usage:
+                return
+            if self._stopped is not None and await self._stopped.is_estimate_lower():
+                self._stop_reading(self._stopped.drain_s)
+            data = await body.read()
 
     async def _read_events(self, events: list[bytes], read: Callable[[bytes], bytes]) -> None:
         """Parses the stream events from one network read, and sends them to the client in one
@@ -285,24 +332,32 @@ class Relay:
 
     async def _write(self, events: bytes, *, is_last: bool = False) -> None:
         if not self._may_fall_back:  # else it is a keep-alive, which belongs to no attempt
-            events, self._preamble = self._preamble + events, b""
+            events, self._preamble = bytes(self._preamble) + events, bytearray()
         self.written_at = self._loop.time()
         await self._responder.write(events, is_last=is_last)
 
-    async def _usage(self, on_abandoned: Callable[[], None]) -> Used | None:
+    async def _send_keep_alive(self) -> None:
+        if not self._responder.is_blocked:  # or it could end up inside an event
+            await self._write(self._request.api.keep_alive)
+
+    async def _usage(self) -> Used | None:
         """Returns the usage to charge for the call, or None if there is nothing to charge."""
         tracker, estimator = self._tracker, self._call.estimator
         if self._is_unrecorded:
             return self._call.hold.recorded
         if self._reader.is_complete and not (tracker.has_output or tracker.prompt):
             return None if self._request.api.generates else await estimator.used(tracker)
+        if self._stopped is not None and (self._has_delivered or self._error is None):
+            used = await self._stopped.used(is_complete=self._reader.is_complete)
+            if used.is_estimate and self._stopped.has_unpaid_output:
+                self._count_abandoned()
+            return used
         if self._reader.is_complete or self._has_delivered:
             # A server that left the usage out of a JSON response would do so again.
             return await estimator.used(tracker, may_probe=not self._is_json)
         if self._error is not None or not self._attempt.was_sent:
             return None
-        on_abandoned()
-        self._service.metrics.abandoned.labels(self._request.model).inc()
+        self._count_abandoned()
         return await estimator.prompt_only(tracker)
 
     async def _finish(self, used: Used | None, charge: Charge) -> None:
@@ -312,6 +367,8 @@ class Relay:
         self._commit()
         reader, responder, error = self._reader, self._responder, self._error
         summary = self._summary(used, charge)
+        if error is not None:
+            log_failure(error, f"{self._request.model} at {self._upstream.provider.name}")
         if not responder.has_started:
             known = {name: summary.details[name] for name in ("cost", "receipt")}
             responder.headers |= {f"x-tallystick-{k}": str(v) for k, v in known.items() if v}
@@ -340,7 +397,7 @@ class Relay:
 
     def _summary(self, used: Used | None, charge: Charge) -> Summary:
         cost = self._service.format_amount(charge.amount)
-        details: Json = {"hold": self._call.hold.id.hex(), "cost": cost}
+        details: Json = {"hold": self._request.id or None, "cost": cost}
         details["receipt"] = None if charge.receipt is None else charge.receipt.sequence
         details["provider"] = self._upstream.provider.name
         if used is not None and used.is_estimate:
@@ -363,7 +420,7 @@ class Relay:
         if isinstance(error, TimeoutError) and self._service.monitor.has_lagged:
             return refusals.overloaded()
         unreachable = self._upstreams.unreachable(self._request.route, error)
-        return unreachable if self._response is None else broke_off()
+        return unreachable if self._body is None else broke_off()
 
     def _watch(self) -> None:
         """Enforces the timeouts and sends keep-alives. One timer serves the whole call."""
@@ -377,7 +434,7 @@ class Relay:
             self.abort(UpstreamError(504, "upstream_timeout", message))
         elif now >= due[1]:
             self.abort(ApiError(503, "hold_expired", "The call's hold could not be renewed."))
-        if self._may_fall_back and not self._has_left:
+        if self._may_fall_back and not (self._has_left or self._reader.has_begun):
             timeout_s = self._request.route.first_token_timeout_s
             due.append(min(self._silent_since, now) + timeout_s)
             if now >= due[-1]:
@@ -386,7 +443,7 @@ class Relay:
         if self._request.is_stream and not self._has_left:
             if now >= self.written_at + limits.KEEP_ALIVE_S:
                 self.written_at = now
-                self._keep_alive = self._loop.create_task(self._write(self._request.api.keep_alive))
+                self._keep_alive = self._loop.create_task(self._send_keep_alive())
             due.append(self.written_at + limits.KEEP_ALIVE_S)
         wake_at = min((each for each in due if each > now), default=now + limits.KEEP_ALIVE_S)
         self._timer = self._loop.call_at(wake_at + _TIMER_SLACK_S, self._watch)

@@ -60,6 +60,9 @@ class Responder:
     async def write(self, data: bytes, *, is_last: bool = False) -> None:
         """Sends a chunk of the response body, first sending the event stream's headers if they have
         not been sent.
+
+        Large chunks are sent in slices. So what a slow client has not read stays in its call's
+        budget, instead of in the connection's buffer.
         """
         if not self.has_started:
             await self._start(200, _STREAM_HEADERS)
@@ -67,9 +70,10 @@ class Responder:
             self._has_ended = is_last
             self._writes += 1
             try:
-                await self._send(
-                    {"type": "http.response.body", "body": data, "more_body": not is_last}
-                )
+                for start in range(0, len(data) or 1, limits.SMALL_BUFFER_BYTES):
+                    end = start + limits.SMALL_BUFFER_BYTES
+                    part = {"body": data[start:end], "more_body": end < len(data) or not is_last}
+                    await self._send({"type": "http.response.body", **part})
             finally:
                 self._writes -= 1
 

@@ -65,6 +65,11 @@ class Upstream:
         return self.route.sold_as or self.model
 
     @property
+    def waits_for_usage(self) -> bool:
+        chosen = self.route.wait_for_usage
+        return self.provider.payee.is_own if chosen is None else chosen
+
+    @property
     def id(self) -> str:
         """A name that is the same in all workers."""
         return f"{self.provider.name} {self.route.upstream}"

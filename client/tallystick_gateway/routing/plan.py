@@ -121,6 +121,7 @@ class Plan:
         wishes = None if routers else given.pop(FIELD, None)
         self.preferences = read_preferences(wishes, headers, read_price)
         self.caller, self.attempts = caller, 0
+        self._max_attempts = limits.MAX_ATTEMPTS
         self.first: tuple[Upstream, int, int] | None = None
         self._api, self._given, self._order = api, given, self.preferences.sort or model.order
         self._headers = api.forwarded_headers(headers)
@@ -134,7 +135,7 @@ class Plan:
     def may_fall_back(self) -> bool:
         """Whether another attempt is allowed if this one fails before its first token."""
         is_bound = self.caller.payer is None or not self.preferences.allows_fallbacks
-        return bool(self.candidates) and self.attempts < limits.MAX_ATTEMPTS and not is_bound
+        return bool(self.candidates) and self.attempts < self._max_attempts and not is_bound
 
     def rank(self, costs: Mapping[Upstream, int], warm: str | None) -> None:
         """Orders the candidates, and drops those without a cost. `warm` is an `Upstream.id`."""
@@ -165,6 +166,9 @@ class Plan:
             self.request = self._parse(upstream)
         self.upstream = upstream
         return self.request
+
+    def allow_another_attempt(self) -> None:
+        self._max_attempts = min(self._max_attempts + 1, limits.MAX_ACCOUNT_ATTEMPTS)
 
     def commit(self) -> None:
         """Gives up the other candidates, and the memory that they need."""
@@ -216,7 +220,8 @@ def _own(upstream: Upstream) -> bool:
 
 def _rules(route: Route) -> object:
     """Returns the settings that decide whether a route accepts a request."""
-    return bool(route.max_output), bool(route.image_tokens), route.fields, route.refused_fields
+    media = bool(route.image_tokens), bool(route.file_tokens)
+    return bool(route.max_output), media, route.fields, route.refused_fields
 
 
 def _index(names: Sequence[str], name: str) -> int:
