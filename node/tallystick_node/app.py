@@ -68,7 +68,7 @@ from tallystick_node.process_setup import processor_count
 from tallystick_node.reading.audit_log import TRAIL_FILE, AuditLog
 from tallystick_node.reading.history_pages import HistoryReads
 from tallystick_node.reading.membership_proofs import MembershipProofs
-from tallystick_node.reading.proofs import Proofs
+from tallystick_node.reading.proofs import Proofs, check_signed_tree
 from tallystick_node.reading.reads import Reads
 from tallystick_node.reading.shared_threads import SharedThreads
 from tallystick_node.reading.state_digest import StateDigests, set_state
@@ -151,6 +151,7 @@ class Node:
         self.kernel, applied, self.history = await loop.run_in_executor(
             None, partial(recover, identity.genesis_bytes, self.store, machine=machine)
         )
+        check_signed_tree(self.store)
         self.membership = self._recovered_membership()
         self._warn_of_unknown_nodes()
         self.lost_nodes.membership = self.membership
@@ -196,17 +197,16 @@ class Node:
         )
         await self.replica.start()
         await self._serve()
-        self._tasks = [
-            loop.create_task(self._guard("pipeline", self.pipeline.run())),
-            loop.create_task(self._guard("ticker", self.ticker.run())),
-            loop.create_task(self._guard("members", self._next_members().run())),
-            loop.create_task(self._guard("steps", self.steps.run())),
-            loop.create_task(
-                self._guard("authorities", self.offers.follow(lambda: self.steps.history))
-            ),
-            loop.create_task(self._guard("disk", self.disk.run())),
-            loop.create_task(self._guard("certificate", watch_certificate(identity))),
-        ]
+        jobs = {
+            "pipeline": self.pipeline.run(),
+            "ticker": self.ticker.run(),
+            "members": self._next_members().run(),
+            "steps": self.steps.run(),
+            "authorities": self.offers.follow(lambda: self.steps.history),
+            "disk": self.disk.run(),
+            "certificate": watch_certificate(identity),
+        }
+        self._tasks = [loop.create_task(self._guard(*job)) for job in jobs.items()]
         log.info("serving", address=self.config.listen_client, raft_id=self.config.raft_id)
 
     def _refuse_draft_rules(self) -> None:

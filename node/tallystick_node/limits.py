@@ -265,6 +265,8 @@ NEW_CONNECTION_BATCH_BYTES: Final = 4 * _KIB
 MAX_ORIGINAL_BYTES: Final = 16 * _MIB
 MIN_BLOCK_COST_BYTES: Final = 64 * _KIB
 MAX_ID_LOOKUP_S: Final = 0.05
+# Blocks read for one envelope whose principal is unknown. Only a copied id needs more than one.
+MAX_ID_USES: Final = 4
 # The kernel may know of an envelope shortly before its rows are readable.
 ORIGINAL_WAIT_S: Final = 10.0
 

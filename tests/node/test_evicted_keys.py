@@ -144,3 +144,10 @@ async def test_changed_signature_or_record_reveals_no_result(past, offset, code)
     changed = bytearray(past.paid.envelope)
     changed[offset] ^= 1
     assert await past.world.node.originals.by_header([bytes(changed)]) == [code]
+
+
+async def test_id_that_many_principals_copied_leaves_the_outcome_open(past, monkeypatch):
+    node = past.world.node
+    uses = [(past.world.payment_sequence, b"")] * 100
+    monkeypatch.setattr(node.store, "uses_of_id", lambda *_: uses)
+    assert await node.originals.by_header([past.unsent.envelope]) == [Code.UNAVAILABLE]

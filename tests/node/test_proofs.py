@@ -298,7 +298,7 @@ async def test_a_damaged_leaf_proves_nothing(tmp_path: Path) -> None:
             await node.proofs.receipt(found, sequence, account)
 
 
-async def test_node_signs_nothing_if_its_log_differs_from_what_it_signed(tmp_path: Path) -> None:
+async def test_node_with_a_diverged_log_neither_signs_nor_starts(tmp_path: Path) -> None:
     layout, _, note = await signed_before(tmp_path / "cluster")
     async with node_at(layout.node_directory(1)) as node:
         size = Checkpoint.parse(note.text).size
@@ -309,6 +309,12 @@ async def test_node_signs_nothing_if_its_log_differs_from_what_it_signed(tmp_pat
         node.store.write_signed_tree(size + 10_000, b"\x07" * 32)
         with pytest.raises(proofs.NotReachedError, match="has not caught up to that size"):
             await node.proofs.checkpoint(size)
+        node.store.write_signed_tree(size, b"\x07" * 32)
+    restarted = Node(node.config, node.identity)
+    with pytest.raises(DamagedLogError, match="differs from the one that this node signed"):
+        await restarted.start()
+    await restarted.history.stop()
+    restarted.store.close()
 
 
 # -- the rows --------------------------------------------------------------------------------------

@@ -11,7 +11,7 @@ Invariants:
 1. Only applied entries are signed, and only at block boundaries.
 2. Before a signature is released, the size and root of a tree that contains the signed one are
    synced to disk. After a restart, the tree must still have that root at that size, or the node
-   signs nothing more: it must never sign two conflicting logs.
+   refuses to start: it must never sign two conflicting logs.
 3. A cosignature's timestamp is the log time of the tree's last block, so it is the same whenever it
    is requested.
 """
@@ -59,6 +59,20 @@ class NotReachedError(NodeError):
 
 class NoSuchTreeError(NodeError):
     """The requested tree size is not at a block boundary."""
+
+
+def check_signed_tree(store: Store) -> int:
+    """Returns the size of the largest tree that this node has signed.
+
+    Raises:
+        DamagedLogError: The log has reached that size, and has another root there.
+    """
+    size, root = store.signed_tree()
+    if size <= store.tree_leaf_count() and merkle_tiles.root(store.tree_hashes, size) != root:
+        raise DamagedLogError(
+            f"the log of {size} envelopes differs from the one that this node signed earlier"
+        )
+    return size
 
 
 class Proofs:
@@ -172,16 +186,11 @@ class Proofs:
         """
         read = self._store.tree_hashes
         if self._signed_size is None:
-            signed_size, root = self._store.signed_tree()
+            signed_size = check_signed_tree(self._store)
             if signed_size > leaf_count:
                 raise NotReachedError(
                     f"this node previously signed a log of {signed_size} envelopes and has not "
                     "caught up to that size yet"
-                )
-            if merkle_tiles.root(read, signed_size) != root:
-                raise DamagedLogError(
-                    f"the log of {signed_size} envelopes differs from the one that this node "
-                    "signed earlier",
                 )
             self._signed_size = signed_size
         if size > self._signed_size:

@@ -38,6 +38,7 @@ from tallystick_node.applying.applied_rows import AppliedBlock, index_of, read_b
 from tallystick_node.errors import DamagedLogError
 from tallystick_node.limits import (
     MAX_ID_LOOKUP_S,
+    MAX_ID_USES,
     MAX_ORIGINAL_BYTES,
     MIN_BLOCK_COST_BYTES,
     ORIGINAL_WAIT_S,
@@ -175,10 +176,11 @@ class DuplicateLookup:
         """Returns an envelope's original result, or `absent` if the id index proves that it has
         none. `principal` is empty if it is unknown.
         """
-        for sequence, _ in self.store.uses_of_id(envelope[_ID], principal):
+        uses = sorted(self.store.uses_of_id(envelope[_ID], principal))
+        for sequence, _ in uses[:MAX_ID_USES]:
             if found := self._original_at(sequence, envelope):
                 return found
-        return absent if self.store.is_whole else Code.UNAVAILABLE
+        return absent if self.store.is_whole and len(uses) <= MAX_ID_USES else Code.UNAVAILABLE
 
     def _original_at(self, sequence: int, envelope: bytes) -> Original | None:
         """Returns the results of the envelope at `sequence` if it has the same content as the
