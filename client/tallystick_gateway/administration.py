@@ -144,6 +144,12 @@ class Administration:
             signer = Signer(spender, old.principal, name)
             if await self._scope_of(signer, signer) is not Scope.SPEND:
                 raise InvalidArgument(f"That is not a valid SPEND key of the customer of {name}.")
+            limited = {row.subject.hex() for row in await self._client.limits(signer=signer)}
+            if key.spend_key in limited and signer.public_key.hex() not in limited:
+                raise InvalidArgument(
+                    f"The SPEND key of {name} has a spending limit, but the new one has none.",
+                    advice="Its owner sets one with `tallystick limit set --of-key`.",
+                )
             new = replace(old, signer=signer)
         else:
             new = await self._mandated(mandates, old.principal)
@@ -152,9 +158,7 @@ class Administration:
             merged = tuple((dict(old.mandates) | dict(new.mandates)).items())
             new = replace(new, mandate=new.mandate or old.mandate, mandates=merged)
         for mandate in mandates:  # a restore can have lost its successor
-            await asyncio.to_thread(
-                KnownMandates(self._keys.database).note_successor, mandate, mandate
-            )
+            await asyncio.to_thread(KnownMandates(self._keys.database).forget_successor, mandate)
         await asyncio.to_thread(self._keys.replace_payer, old, lambda _: new)
 
     async def _mandated(self, mandates: set[MandateId], customer: PrincipalId) -> Payer:
@@ -164,9 +168,11 @@ class Administration:
                 given = await self._client.rows.get(MandateRow, [*mandates], signer=signer)
                 rows += [row for row in given if row and row.payee == signer.principal]
         try:
-            return mandated_payer(rows, mandates, customer, joined)
+            payer = mandated_payer(rows, mandates, customer, joined)
         except LookupError as error:
             raise InvalidArgument(f"Invalid mandates: {error}.") from error
+        await asyncio.to_thread(KnownMandates(self._keys.database).assign, rows)
+        return payer
 
     async def revoke(self, name: str) -> ApiKey:
         """Revokes an API key, and its SPEND key unless another API key has that too."""

@@ -101,9 +101,12 @@ async def _of_api_key(service: Service, key: ApiKey, payer: Payer, since: float)
     yield Kind.API_KEY, Expiry(f"The {name}", advice, key.expires_at * 10**9, notice_ns)
     for provider in [each for each in service.catalog.providers.values() if each.is_selling]:
         _, row = await service.mandates.update(payer, provider.payee, since)
-        if row and not row.ended_at_ns and not row.is_over(now_ns - _LAPSED_NS):
-            advice = "Its payer runs `tallystick mandate give`." if row.is_over(now_ns) else ""
-            subject = f"The mandate of the {name} to {provider.name}"
+        subject = f"The mandate of the {name} to {provider.name}"
+        attach = f"Run `tallystick gateway attach {key.name} --mandate ID` with a new one."
+        if row is None and payer.mandate_to(provider.payee):
+            yield Kind.MANDATE, Expiry(subject, f"{attach} Or revoke the key.", _ENDED_NS)
+        elif row and not row.is_over(now_ns - _LAPSED_NS):
+            advice = attach if row.is_over(now_ns) else ""
             yield Kind.MANDATE, expiries.of_mandate(row, subject, advice)
     if signer := payer.signer:
         advice = f"Run `tallystick gateway attach {key.name} --spend-key FILE` with a new key."

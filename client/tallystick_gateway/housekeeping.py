@@ -19,7 +19,7 @@ from tallystick import (
     ProtocolError,
     TallystickError,
 )
-from tallystick.statements._restores import restore_since
+from tallystick.statements._restores import Restore, restore_since
 from tallystick.statements.commission import Position, Totals, advance
 from tallystick_gateway import background, limits
 from tallystick_gateway.billing.commission import collect
@@ -33,6 +33,7 @@ from tallystick_gateway.watchdog import Watchdog
 
 _LOG: Final = logging.getLogger("tallystick.gateway")
 _STEP_PAGES: Final = 10  # of history, after which the progress is stored
+_MAX_BEHIND_S: Final = 600.0  # how long a provider can put off its commission by making records
 
 
 class Housekeeping:
@@ -131,6 +132,8 @@ class Housekeeping:
             return
         own = service.catalog.own.payee.account
         result = await collect(self._client, own, provider.payee, card, totals)
+        if result and result.arrears and not result.amount:  # a renewal can have come between
+            result = await collect(self._client, own, provider.payee, card, totals)
         if result is None:
             return
         if result.amount:
@@ -152,36 +155,46 @@ class Housekeeping:
         """Returns a provider's current totals, and stores the progress after each step."""
         database, name = self._state.keys.database, f"commission {member.file.account}"
         stored = await self._state.run(partial(database.read_document, name))
-        if provider.payee.has_left and not stored:
-            return member.totals
         progress = Progress.decode(stored) if stored else Progress(Position(member.totals))
-        is_current = False
+        if provider.payee.has_left and not progress.position.sequence:
+            return progress.position.totals  # they could never be recomputed
+        # Later records are left to the next round, so that no stream of them prevents its end.
+        is_current, target_ns = False, time.time_ns() + int(limits.CLOCK_MARGIN_S * 10**9)
+        pace = time.monotonic(), progress.position.totals.until_ns
         while not is_current:
+            if (spent_s := time.monotonic() - pace[0]) > _MAX_BEHIND_S:
+                if 0 <= progress.position.totals.until_ns - pace[1] < spent_s * 10**9:
+                    await self._suspend(provider, member, progress.position.totals)
+                pace = time.monotonic(), progress.position.totals.until_ns
             position, is_current = await self._step(provider, fee_card, progress.position)
+            is_current = is_current or position.totals.until_ns > target_ns
             # Asked after the step, so that nothing is charged for a mix of two histories.
             if restore := await restore_since(self._client, progress.epoch):
-                old, progress, is_current = (
-                    progress.position.totals,
-                    progress.rewound(restore),
-                    False,
-                )
-                if old != progress.position.totals:
-                    _LOG.warning(
-                        "The ledger was restored, so the totals of %s are recomputed. They were "
-                        "%s routed and %s collected.",
-                        provider.name,
-                        *map(self._service.format_amount, (old.routed, old.collected)),
-                    )
-                    record = partial(Members(database).record, is_suspended=False)
-                    await self._state.run(
-                        partial(record, member.file.account, progress.position.totals, 0)
-                    )
+                progress, is_current = await self._rewind(member, progress, restore), False
             elif position == progress.position:
                 continue
             else:
                 progress = progress.at(position)
             await self._state.run(partial(database.write_document, name, progress.encode()))
         return progress.position.totals
+
+    async def _rewind(self, member: Member, progress: Progress, restore: Restore) -> Progress:
+        rewound = progress.rewound(restore)
+        if (old := progress.position.totals) != (new := rewound.position.totals):
+            _LOG.warning(
+                "The ledger was restored, so the totals of %s are recomputed. They were %s routed "
+                "and %s collected.",
+                member.file.name,
+                *map(self._service.format_amount, (old.routed, old.collected)),
+            )
+            record = partial(Members(self._state.keys.database).record, is_suspended=False)
+            await self._state.run(partial(record, member.file.account, new, 0))
+        return rewound
+
+    async def _suspend(self, provider: Provider, member: Member, totals: Totals) -> None:
+        self._report(provider, "arrears", "suspended: its history grows faster than it is read.")
+        record = partial(Members(self._state.keys.database).record, is_suspended=True)
+        await self._state.run(partial(record, member.file.account, totals, member.arrears))
 
     async def _step(
         self, provider: Provider, fee_card: CardId, at: Position

@@ -1,17 +1,18 @@
 """Moves an API key to the mandate with which its customer has renewed the key's own.
 
-A mandate is a budget, and cancelling it is how a customer stops a key. So a key never takes another
-key's mandate, and stays stopped after a cancellation: see `choose_successor`.
+A mandate is a budget, and cancelling it is how a customer stops a key. So a key moves only to an
+explicit renewal or, once its mandate has expired, to one that repeats its terms.
 """
 
 import asyncio
 import logging
 import time
 from collections import defaultdict
-from collections.abc import Collection, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
+from operator import attrgetter
 from typing import Final
 from weakref import WeakKeyDictionary
 
@@ -21,50 +22,40 @@ from tallystick_gateway import limits
 from tallystick_gateway.billing.holds import Hold, Holds
 from tallystick_gateway.billing.payer import Payee, Payer
 from tallystick_gateway.billing.pricing import Pricing
-from tallystick_gateway.errors import FundsBusy
 from tallystick_gateway.shared_state import SharedState
 from tallystick_gateway.store.key_scan import KnownMandates, mandate_uses
 
 _LOG: Final = logging.getLogger("tallystick.gateway")
-_RENEWABLE: Final = {"MANDATE_ENDED", "MANDATE_NOT_FOUND", "MANDATE_EXCEEDED", "EXPIRY_INVALID"}
+_RENEWABLE: Final = {"MANDATE_ENDED", "MANDATE_NOT_FOUND", "EXPIRY_INVALID"}
 # The pause after listing a provider's mandates, which bounds what refused calls can cost.
 _PAUSE_S: Final = 0.1
 _PAUSE_PER_ROW_S: Final = 0.0002
 
 
-def choose_successor(
-    old: MandateRow | None,
-    given: Sequence[MandateRow],
-    unused: Sequence[MandateRow],
-    others: Collection[MandateId],
-    now_ns: int,
-) -> MandateRow | None:
-    """Returns the mandate that renews another, if that is unambiguous.
+def find_renewal(mandate: MandateId, given: Sequence[MandateRow]) -> MandateRow | None:
+    """Returns the last of the mandates with which `mandate renew` has replaced one."""
+    found = None
+    for each in sorted(given, key=lambda row: row.created_at_ns):
+        if replaces(each, found.mandate if found else mandate):
+            found = each
+    return found
 
-    Args:
-        old: The key's mandate; None if it was pruned before the gateway saw it.
-        given: All mandates from the same account to the same provider.
-        unused: The later ones that no API key is known to have had.
-        others: Those of the account's other API keys.
-        now_ns: The time.
+
+def find_repeat(
+    old: MandateRow, given: Sequence[MandateRow], uses: Mapping[MandateId, bool], now_ns: int
+) -> list[MandateRow]:
+    """Returns the later mandates that repeat the terms of one, and that are meant for no other key.
+
+    `uses` has the mandates of the account's other API keys, and whether those are unrevoked.
     """
-    if old and old.ended_at_ns:
-        new = next((each for each in given if replaces(each, old)), None)
-        return choose_successor(new, given, [], others, now_ns) if new and new.ended_at_ns else new
-    rivals = [each for each in given if each.mandate in others]
-    taken = [choose_successor(each, given, [], (), now_ns) for each in rivals if each.ended_at_ns]
-    card = old.card if old else bytes(16)
-    found = [x for x in unused if x not in taken and x.card == card and covers(x, 1, now_ns)]
-    if others:  # only the caps can tell which key a mandate is meant for
-        caps = {(x.cap, x.cap_each) for x in [old] if x} - {(x.cap, x.cap_each) for x in rivals}
-        found = [each for each in found if (each.cap, each.cap_each) in caps]
-    return min(found, key=lambda each: each.created_at_ns, default=None)
-
-
-def covers(row: MandateRow, amount: int, now_ns: int) -> bool:
-    """Whether a mandate has an amount left, and outlasts a new hold."""
-    until_ns = now_ns + int((limits.HOLD_LIFE_S + limits.CLOCK_MARGIN_S) * 10**9)
-    return not row.is_over(until_ns) and row.cap - row.used >= amount
+    terms = attrgetter("cap", "cap_each", "card")
+    alike = [x for x in given if terms(x) == terms(old) and x.mandate != old.mandate]
+    if old.ended_at_ns or any(uses.get(each.mandate) for each in alike):
+        return []
+    later = [x for x in alike if x.created_at_ns > old.created_at_ns and not x.is_over(now_ns)]
+    later = [x for x in later if x.mandate not in uses]
+    taken = [find_renewal(each, given) for each in uses] if later else []
+    return sorted((x for x in later if x not in taken), key=lambda row: row.created_at_ns)
 
 
 class _Received:
@@ -112,26 +103,25 @@ class Mandates:
         try:
             return await self._holds.reserve(payer, payee, pricing, amount)
         except TallystickError as error:
-            cause = error.__cause__ if isinstance(error, FundsBusy) else error
-            if payer.signer or getattr(cause, "code", "") not in _RENEWABLE:
+            if payer.signer or error.code not in _RENEWABLE:
                 raise
             if error not in self._searches:  # a cached refusal is raised again and again
-                self._searches[error] = asyncio.create_task(self._renewed(payer, payee, amount))
+                self._searches[error] = asyncio.create_task(self._renewed(payer, payee))
             mandate = (await asyncio.shield(self._searches[error])).mandate_to(payee)
             if mandate is None or mandate == payer.mandate_to(payee):
                 raise
         return await self._holds.reserve(payer.under(mandate, payee), payee, pricing, amount)
 
-    async def _renewed(self, payer: Payer, payee: Payee, amount: int) -> Payer:
+    async def _renewed(self, payer: Payer, payee: Payee) -> Payer:
         with suppress(TimeoutError, TallystickError):  # then the refusal stands
             async with asyncio.timeout(limits.RESERVE_DEADLINE_S):
-                payer, _ = await self.update(payer, payee, time.monotonic(), amount)
+                payer, _ = await self.update(payer, payee, time.monotonic())
         return payer
 
     async def update(
-        self, payer: Payer, payee: Payee, since: float, amount: int = 1
+        self, payer: Payer, payee: Payee, since: float
     ) -> tuple[Payer, MandateRow | None]:
-        """Moves a key whose mandate no longer covers an amount to its successor, if there is one.
+        """Moves a key whose mandate has ended to its successor, if there is one.
 
         Returns the payer, and the last known state of the successor or else of the mandate. Those
         given after the monotonic time `since` may be missed.
@@ -143,31 +133,43 @@ class Mandates:
         mandate = await run(partial(known.latest, first))
         (row,) = await client.rows.get(MandateRow, [mandate], signer=payee.signer)
 
-        def decide() -> tuple[MandateId, MandateRow | None]:
-            old, now_ns = known.sync(mandate, row), time.time_ns()
-            if old and not row:  # pruned, or lost in a restore
-                old = replace(old, expires_at_ns=min(old.expires_at_ns, TimestampNs(now_ns)))
-            if all(each.mandate == mandate for each in given):
-                return mandate, old
-            uses = mandate_uses(self._state.keys.database, payer, payee)
-            others = {x for x, use in uses.items() if not use.is_revoked} - {first, mandate}
-            since_ns = (
-                old.created_at_ns if old else uses[first].since_ns if first in uses else now_ns
-            )
-            later = [x for x in given if x.created_at_ns > since_ns and x.mandate not in uses]
-            new = choose_successor(old, given, known.unknown(later), others, now_ns)
-            left = row.cap - row.used if row and covers(row, 1, now_ns) else 0
-            if new and left < min(amount, new.cap):
-                known.note_successor(mandate, new.mandate)
-                known.sync(new.mandate, new)
-            return known.latest(mandate), new or old  # another worker may have been faster
-
-        current, latest = await run(decide)
+        current, latest = await run(partial(self._decide, payer, payee, mandate, row, given))
         if current != first:
             move = partial(_move, payee, first, current)
             await run(partial(self._state.keys.replace_payer, payer, move))
             _LOG.info("The mandate %s has replaced %s.", current.hex(), first.hex())
         return payer.under(current, payee), latest
+
+    def _decide(
+        self,
+        payer: Payer,
+        payee: Payee,
+        mandate: MandateId,
+        row: MandateRow | None,
+        given: list[MandateRow],
+    ) -> tuple[MandateId, MandateRow | None]:
+        known, now_ns = self._known, time.time_ns()
+        old, new = known.sync(mandate, row), find_renewal(mandate, given)
+        if old and not row:
+            if not old.is_over(now_ns):  # it was cancelled and pruned, or lost in a restore
+                known.sync(mandate, old := replace(old, ended_at_ns=TimestampNs(now_ns)))
+            for each in (x for x in given if replaces(old, x.mandate)):  # only after a restore
+                new = new or find_renewal(each.mandate, given) or each
+        if new:
+            known.note_successor(mandate, new)
+        elif old and find_repeat(old, given, {}, now_ns):
+            uses, own = (
+                mandate_uses(self._state.keys.database, payer, payee),
+                payer.mandate_to(payee),
+            )
+            others = {each: is_used for each, is_used in uses.items() if each not in {own, mandate}}
+            new = next(iter(known.unknown(find_repeat(old, given, others, now_ns))), None)
+            hold_ns = int((limits.HOLD_LIFE_S + limits.CLOCK_MARGIN_S) * 10**9)
+            if new and old.is_over(now_ns + hold_ns):
+                known.note_successor(mandate, new, is_inferred=True)
+            elif new:  # it will extend the time, but not the amount
+                new = replace(old, expires_at_ns=max(old.expires_at_ns, new.expires_at_ns))
+        return known.latest(mandate), new or old  # another worker may have been faster
 
 
 def _move(payee: Payee, old: MandateId, new: MandateId, payer: Payer) -> Payer:

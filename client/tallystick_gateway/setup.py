@@ -36,6 +36,7 @@ from tallystick_gateway.directory import lock_directory
 from tallystick_gateway.errors import ConfigurationError
 from tallystick_gateway.joining import publish_fee_card
 from tallystick_gateway.settings import FILE_NAME, Console, Route, Settings, as_toml
+from tallystick_gateway.store.key_scan import KnownMandates
 
 METER_KEY: Final = "meter.key"
 PRICE_KEY: Final = "price.key"
@@ -212,4 +213,6 @@ def issue_mandated_key(
     for signer in (provider, *joined):
         with suppress(*(() if signer is provider else (AccessDenied,))):  # that provider has left
             rows += [x for x in client.mandates(signer=signer) if x.payee == signer.principal]
-    return keys.make(name, mandated_payer(rows, wanted, customer, joined), restrictions)
+    payer = mandated_payer(rows, wanted, customer, joined)
+    KnownMandates(keys.database).assign([row for row in rows if row.mandate in wanted])
+    return keys.make(name, payer, restrictions)

@@ -1,7 +1,11 @@
-"""Renews a mandate in one atomic envelope, and recognizes the result."""
+"""Renews a mandate in one atomic envelope, and recognizes the result.
+
+A mandate has no field for its predecessor, which the ledger prunes soon after its end. So the
+nanoseconds of the new expiry are taken from the old id. The payer signs them, and they stay.
+"""
 
 import time
-from collections.abc import Iterable
+from collections.abc import Sequence
 from typing import NamedTuple
 
 from tallystick.building.draft import build
@@ -11,6 +15,7 @@ from tallystick.results import Created
 from tallystick_ledger.ids import AccountId, CardId, MandateId, PrincipalId, TimestampNs
 from tallystick_ledger.records import Mandate, MandateEnd
 from tallystick_ledger.state_rows import MandateRow
+from tallystick_ledger.time_zones import SECOND_NS
 
 
 class Terms(NamedTuple):
@@ -22,18 +27,25 @@ class Terms(NamedTuple):
 
 
 def renew_mandate(
-    client: Client, old: Iterable[MandateRow], terms: Terms, lifetime_ns: int, owner: Signer
+    client: Client, old: Sequence[MandateRow], terms: Terms, lifetime_ns: int, owner: Signer
 ) -> Created[MandateId]:
     """Ends mandates and gives a new one, so that the payee never has both or neither."""
     draft, now_ns = client.draft(owner), time.time_ns()
     for row in old:
         if not row.is_over(now_ns):
             draft.add(MandateEnd(row.mandate))
-    new = build(Mandate, expires_at_ns=TimestampNs(now_ns + lifetime_ns), **terms._asdict())
+    ends_ns = now_ns + lifetime_ns
+    if old:
+        ends_ns -= (ends_ns - _mark(old[-1].mandate)) % SECOND_NS
+    new = build(Mandate, expires_at_ns=TimestampNs(ends_ns), **terms._asdict())
     mandate = MandateId(draft.add_creating(new))
     return Created(mandate, client.submit(draft.seal(atomic=True), signer=owner).require_ok())
 
 
-def replaces(new: MandateRow, old: MandateRow) -> bool:
-    """Whether a mandate was created by the record that follows another's cancellation."""
-    return new.created_at_ns == old.ended_at_ns + 1
+def replaces(new: MandateRow, old: MandateId) -> bool:
+    """Whether a mandate is the renewal of another one between the same parties."""
+    return new.expires_at_ns % SECOND_NS == _mark(old)
+
+
+def _mark(mandate: MandateId) -> int:
+    return int.from_bytes(mandate) % SECOND_NS

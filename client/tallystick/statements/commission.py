@@ -136,12 +136,13 @@ async def advance(
         page_token=bytes.fromhex(start.page_token),
         signer=signer,
     )
+    captures = {0: False} | {each.sequence: each.kind is Kind.CAPTURE for each in page.records}
     for entry in page.records:
-        cited = cited_by(entry)
-        if (lookups := lookups + bool(cited)) > _MAX_LOOKUPS:
-            return Position(totals, sequence), False
-        cites_capture = bool(cited) and await _is_capture(client, account, cited, signer)
-        totals = totals.after(entry, account, fee_card, cites_capture=cites_capture)
+        if (cited := cited_by(entry)) not in captures:
+            if (lookups := lookups + 1) > _MAX_LOOKUPS:
+                return Position(totals, sequence), False
+            captures[cited] = await _is_capture(client, account, cited, signer)
+        totals = totals.after(entry, account, fee_card, cites_capture=captures[cited])
         sequence = entry.sequence
     if page.page_token:
         return Position(totals, sequence, since_ns, page.page_token.hex()), False

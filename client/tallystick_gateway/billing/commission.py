@@ -14,7 +14,6 @@ from tallystick import (
     AsyncClient,
     CardId,
     ListedCard,
-    MandateRefused,
     MandateRow,
     NameId,
     RecordRefused,
@@ -48,7 +47,7 @@ async def collect(
     """Charges a provider what is due, or as much of it as its balance and mandate allow.
 
     `client` signs with the hub's METER key. `totals` must be current. Returns None if another
-    replica has just collected, or the mandate has just changed.
+    replica has just collected.
 
     Raises:
         TallystickError: The ledger does not answer, or the provider has revoked its key.
@@ -83,7 +82,7 @@ async def collect(
                 mandate=mandate,
                 idempotency_key=f"commission {payee.account.hex()} after {totals.collected}",
             )
-        except (ReferenceUsed, MandateRefused):
+        except ReferenceUsed:
             return None
         except RecordRefused as error:
             amount, reason = 0, f"the ledger refused it with {error.code}"

@@ -1,11 +1,10 @@
 """The queries with which the gateway watches what pays for its API keys. All of them block."""
 
 import json
-from typing import NamedTuple
 
 from sqlalchemy import Text, cast, func, select
 
-from tallystick import MandateId, MandateRow
+from tallystick import InvalidArgument, MandateId, MandateRow
 from tallystick_gateway.billing.payer import Payee, Payer
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.schema import API_KEYS, DOCUMENTS
@@ -20,24 +19,19 @@ def parent_names(database: Database, after: str, size: int) -> list[str]:
         return [*connection.scalars(query.order_by(keys.name).limit(size))]
 
 
-class Use(NamedTuple):
-    """When an API key with some mandate was created, and whether all such keys are revoked."""
-
-    since_ns: int
-    is_revoked: bool
-
-
-def mandate_uses(database: Database, payer: Payer, payee: Payee) -> dict[MandateId, Use]:
-    """Returns the mandates to a provider that an account's API keys have."""
+def mandate_uses(database: Database, payer: Payer, payee: Payee) -> dict[MandateId, bool]:
+    """Returns the mandates to a provider that an account's API keys have, and whether any
+    unrevoked key has each.
+    """
     keys, found = API_KEYS.c, {}
     mandates, revoked_at = (keys.mandate, cast(keys.mandates, Text)), func.min(keys.revoked_at)
-    query = select(*mandates, func.min(keys.made_at), revoked_at).group_by(*mandates)
+    query = select(*mandates, revoked_at).group_by(*mandates)
     query = query.where(keys.account == payer.account.hex()).order_by(revoked_at.desc())
     with database.connect() as connection:
-        for own, others, made_at, revoked in connection.execute(query):
+        for own, others, revoked in connection.execute(query):
             other = dict(json.loads(others)).get(payee.signer.principal.hex())
             if mandate := own if payee.is_own and own else other:
-                found[MandateId(bytes.fromhex(mandate))] = Use(made_at * 10**9, bool(revoked))
+                found[MandateId(bytes.fromhex(mandate))] = not revoked
     return found
 
 
@@ -73,5 +67,30 @@ class KnownMandates:
                 mandate = MandateId(bytes.fromhex(stored))
         return mandate
 
-    def note_successor(self, mandate: MandateId, successor: MandateId) -> None:
-        self._database.write_document(f"successor {mandate.hex()}", successor.hex())
+    def note_successor(
+        self, mandate: MandateId, new: MandateRow, *, is_inferred: bool = False
+    ) -> None:
+        if self.latest(new.mandate) == mandate:  # a restore has undone that renewal
+            self.forget_successor(new.mandate)
+        if is_inferred:
+            self._database.write_document(f"inferred {new.mandate.hex()}", mandate.hex())
+        self._database.write_document(f"successor {mandate.hex()}", new.mandate.hex())
+        self.sync(new.mandate, new)
+
+    def forget_successor(self, mandate: MandateId) -> None:
+        self._database.write_document(f"successor {mandate.hex()}", None)
+
+    def assign(self, rows: list[MandateRow]) -> None:
+        """Remembers the mandates that the seller gives to an API key.
+
+        Raises:
+            InvalidArgument: Another key has taken one for the renewal of its own.
+        """
+        for row in rows:
+            if old := self._database.read_document(f"inferred {row.mandate.hex()}"):
+                raise InvalidArgument(
+                    f"The mandate {row.mandate.hex()} already pays for the API keys of the expired "
+                    f"mandate {old}, whose terms it repeats.",
+                    advice="Share it with --like, or ask the customer to end it and give another.",
+                )
+            self.sync(row.mandate, row)

@@ -1,7 +1,7 @@
 """`tallystick key renew`: replaces a key that expires, because the ledger cannot extend one.
 
-Nodes do not report a key's parent, or the key that it was rotated from. Where either could exist,
-the command asks for it, so that a renewal never lifts a spending limit unnoticed.
+Nodes do not report a key's delegations, or the key that it was rotated from. Where those could
+exist, the command asks for it, so that a renewal never lifts a spending limit unnoticed.
 """
 
 import time
@@ -13,10 +13,9 @@ from typing import Annotated, Final
 import typer
 
 from tallystick.cli.support import keyring
-from tallystick.cli.support.formatting import span
-from tallystick.cli.support.options import MAX_DAYS, Options
+from tallystick.cli.support.options import MAX_DAYS, Options, once_signed
 from tallystick.cli.support.session import Session
-from tallystick.errors import AccessDenied, AlreadyExists, InvalidArgument
+from tallystick.errors import AccessDenied, AlreadyExists, InvalidArgument, KeyRefused
 from tallystick.keys.keyfile import existing_or_new, read_key_file, write_key_file
 from tallystick.profile import find_key
 from tallystick.statements._expiries import DAY_NS
@@ -35,6 +34,9 @@ def renew(
         float, typer.Option(min=0.001, max=MAX_DAYS, help="Number of days the new key is valid.")
     ] = 365,
     under: Annotated[str, typer.Option(help="Parent of a SPEND key, or `none`.")] = "",
+    children: Annotated[
+        str, typer.Option(help="Keys delegated directly under it, with commas, or `none`.")
+    ] = "",
     limits_of: Annotated[
         str, typer.Option(help="Key that `limit list` shows for a rotated key's limits, or `none`.")
     ] = "",
@@ -45,7 +47,9 @@ def renew(
     Requires an OWNER key, or an operator's key.
     """
     path = find_key(name, options.profile)
-    old, pending = read_key_file(path), path.with_name(f"{path.name}.new")
+    # With these files, a rerun completes an interrupted renewal.
+    former, pending = (path.with_name(f"{path.name}.{end}") for end in ("old", "new"))
+    old = read_key_file(former if former.exists() else path)
     until_ns = TimestampNs(time.time_ns() + int(days * DAY_NS))
     with options.session(sends=True) as opened:
         client, public = opened.client, old.key.public_key
@@ -53,35 +57,47 @@ def renew(
             raise InvalidArgument(
                 f"{name} is another principal's key.", advice="Pass its owner's key with -k."
             )
-        # Saved first, so that an interrupted renewal continues with the same key.
-        new = existing_or_new(pending, old.name).key
-        try:
-            kind, records = _terms(opened, public, new.public_key, under, limits_of)
-        except AccessDenied as error:
-            if scope not in _OF_OPERATORS:
-                error.advice = "Pass an OWNER key. An operator passes --scope audit or register."
-                raise
-            kind, records = _OF_OPERATORS[scope], []
-        with suppress(AlreadyExists):
-            added = client.keys.add(new, kind, until_ns=until_ns)
-            if added.missing_signatures:
-                options.signed(added, "", [("afterwards", "run this command again")])
-                return
-        for record in records:
-            client.send(record)
-        pending.replace(path)
-        write_key_file(path, replace(old, key=new, principal=client.principal), replace=True)
-        receipt = client.keys.revoke(public)
-    options.signed(
-        receipt,
-        f"{path} has a new key for {span(days, 'day')}. Restart the programs that use it.",
-        public_key=new.public_key,
-        key_file=str(path),
+        if not former.exists():
+            new = existing_or_new(pending, old.name).key
+            try:
+                kind, records = _terms(opened, public, new.public_key, under, children, limits_of)
+            except AccessDenied as error:
+                if scope not in _OF_OPERATORS:
+                    error.advice = "Pass an OWNER key. Operators pass --scope audit or register."
+                    raise
+                kind, records = _OF_OPERATORS[scope], []
+            with suppress(AlreadyExists):
+                added = client.keys.add(new, kind, until_ns=until_ns)
+                if added.missing_signatures:
+                    options.signed(added, "", [("afterwards", "run this command again")])
+                    return
+            for record in records:
+                client.send(record)
+            write_key_file(pending, replace(old, key=new, principal=client.principal), replace=True)
+            write_key_file(former, old)
+        with suppress(FileNotFoundError):
+            pending.replace(path)
+        missing = _revoke(opened, public)
+        former.unlink()
+    options.report(
+        {"public_key": read_key_file(path).key.public_key.hex(), "key_file": str(path)},
+        f"{path} has a new key. Restart the programs that use it.",
+        [("revocation of the old key", once_signed(missing, "done"))],
     )
 
 
+def _revoke(opened: Session, key: PublicKey) -> int:
+    """Revokes a key unless it is revoked, and returns how many more operators must sign."""
+    try:
+        return opened.client.keys.revoke(key).missing_signatures
+    except KeyRefused as error:
+        if error.code != "KEY_STATE":
+            raise
+        return 0
+
+
 def _terms(
-    opened: Session, old: PublicKey, new: PublicKey, under: str, limits_of: str
+    opened: Session, old: PublicKey, new: PublicKey, under: str, children: str, limits_of: str
 ) -> tuple[Scope, list[Record]]:
     """Returns the old key's scope, and the records that restrict the new key in the same way."""
     rows, limits = opened.client.keys(), opened.client.limits()
@@ -91,10 +107,14 @@ def _terms(
             f"The key {old.hex()} is revoked or unknown.", advice="Use `tallystick key add`."
         )
     others = [x for x in rows if x.scope is row.scope and x.key not in {old, new}]
-    if row.scope is Scope.SPEND and not under and any(x.status is KeyStatus.ACTIVE for x in others):
+    if (
+        row.scope is Scope.SPEND
+        and not (under and children)
+        and any(x.status is KeyStatus.ACTIVE for x in others)
+    ):
         raise InvalidArgument(
-            "This key may be delegated, and the ledger does not report its parent.",
-            advice=f"Pass --under PARENT, or --under {_NONE}.",
+            "This key may have a parent or children, which the ledger does not report.",
+            advice=f"Pass --under PARENT and --children KEYS. Each can be `{_NONE}`.",
         )
     limited = {each.subject for each in limits}
     if not (limits_of or old in limited) and any(
@@ -105,14 +125,21 @@ def _terms(
             advice=f"Pass --limits-of KEY as in `tallystick limit list`, or --limits-of {_NONE}.",
         )
     source = old if limits_of in {"", _NONE} else keyring.key_named(opened.directory, limits_of)
+    if source != old and source not in limited:
+        raise InvalidArgument(
+            f"The key {limits_of} has no limits.", advice="See `tallystick limit list`."
+        )
     records: list[Record] = []
-    for each in (x for x in limits if x.subject == source):
+    for each in (x for x in limits if x.subject in {old, source}):
         amount = (
             max(0, each.amount - each.used) if each.window is LimitWindow.TOTAL else each.amount
         )
         records.append(Limit(each.target, each.window, new, each.unit, amount, each.zone))
     if under not in {"", _NONE}:
         records.append(Delegate(new, keyring.key_named(opened.directory, under)))
+    if children not in {"", _NONE}:
+        below = (keyring.key_named(opened.directory, each) for each in children.split(","))
+        records += [Delegate(each, new) for each in below]
     return row.scope, records
 
 

@@ -26,7 +26,7 @@ from tallystick.errors import InvalidArgument
 from tallystick.keys.keyfile import Signer
 from tallystick.off_ledger.quotes import Quote
 from tallystick.statements._expiries import DAY_NS
-from tallystick.statements._renewals import Terms, renew_mandate
+from tallystick.statements._renewals import Terms, renew_mandate, replaces
 from tallystick_ledger.ids import NO_ID, CardId, MandateId, NameId
 from tallystick_ledger.records import Mandate
 from tallystick_ledger.results import Cause
@@ -181,7 +181,11 @@ def renew(
 
     with options.session(sends=True, owner=lambda *each: bool(find(*each))) as opened:
         old = find(opened, opened.client.signer)
-        if old is None or old.ended_at_ns:
+        if (
+            old is None
+            or old.ended_at_ns
+            or any(replaces(x, old.mandate) for x in opened.client.mandates())
+        ):
             raise InvalidArgument(
                 f"The mandate {mandate_id.hex()} is not yours, was cancelled or renewed, or "
                 "expired too long ago.",
