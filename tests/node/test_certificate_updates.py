@@ -6,6 +6,7 @@ from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, cast
+from unittest.mock import Mock
 
 import pytest
 from cryptography import x509
@@ -162,3 +163,13 @@ def test_the_key_backup_follows_unless_it_was_moved(identity: NodeIdentity, now_
     saved = keep(directory)
     assert offers.take([der(newest)], ()) == 1
     assert (saved / "identity" / "node.pem").read_bytes() == newest
+
+
+async def test_a_failed_removal_of_an_authority_is_retried(identity, monkeypatch) -> None:
+    monkeypatch.setattr("tallystick_node.peers.certificate_updates.MEMBERS_CHECK_S", 0)
+    offers = CertificateUpdates(identity)
+    offers.drop = Mock(side_effect=[OSError("disk full"), None])
+    history = Mock(side_effect=[*[SimpleNamespace(steps=[1], ended=())] * 3, EOFError])
+    with pytest.raises(EOFError):
+        await offers.follow(history)
+    assert offers.drop.call_count == 2

@@ -132,11 +132,6 @@ class SimLinks:
     def is_connected(self, peer: int) -> bool:
         return peer in self._switch.open
 
-    def connected_to(self, peer: int) -> str:
-        """Returns "", because simulated peers are addressed by Raft id."""
-        del peer
-        return ""
-
     def client_address(self, member: Member) -> str:
         return member.client_address
 

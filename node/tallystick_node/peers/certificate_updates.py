@@ -61,12 +61,18 @@ class CertificateUpdates:
 
     async def follow(self, history: Callable[[], History]) -> None:
         """Removes CAs as operators retire them, until cancelled."""
-        seen = 0
+        seen = warned = 0
         while True:
             known = history()
             if len(known.steps) > seen:
-                seen = len(known.steps)
-                await asyncio.to_thread(self.drop, known.ended)
+                count = len(known.steps)
+                try:
+                    await asyncio.to_thread(self.drop, known.ended)
+                    seen = count
+                except OSError:
+                    if warned != count:
+                        _log.exception("failed to remove a retired certificate authority; retrying")
+                    warned = count
             await asyncio.sleep(MEMBERS_CHECK_S)
 
     def drop(self, ended: Collection[bytes]) -> None:
