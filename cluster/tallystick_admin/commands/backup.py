@@ -20,6 +20,7 @@ from tallystick.errors import (
     LedgerForked,
     TallystickError,
 )
+from tallystick.texts.escaping import for_terminal
 from tallystick.texts.members_files import read_given
 from tallystick_admin.backup import MIB, back_up
 from tallystick_admin.backup_locations import members_in, storage_at
@@ -114,7 +115,7 @@ def backup(
             raise CommandFailed(f"{_whole(found)}, but could not be extended: {why}") from error
         opened.client.proofs.report_backup()
     for complaint in complaints:
-        typer.echo(f"tallystick: switched to another node: {complaint}", err=True)
+        typer.echo(f"tallystick: switched to another node: {for_terminal(complaint)}", err=True)
     options.print(_report(found, found.contents.tree.size - before.tree.size))
 
 
@@ -158,7 +159,7 @@ def _take_members_file(node: Path, found: Backup, writer: Writer) -> None:
         try:
             files.append(read(found.genesis)[0])
         except InvalidArgument as error:  # in a disaster, the other copy may be enough
-            typer.echo(f"tallystick: ignored: {error.details}", err=True)
+            typer.echo(f"tallystick: ignored: {for_terminal(error.details)}", err=True)
     longest = max(files, key=lambda each: len(each.steps))
     if longest.steps:
         found.storage.write(name, longest.encode().encode())
@@ -187,7 +188,7 @@ def _repair(client: Client, found: Backup, rate: float) -> None:
     except (NodeError, OSError) as error:
         raise CommandFailed(f"Failed to repair the backup: {reason_of(error)}.") from error
     for name in repaired:
-        typer.echo(f"tallystick: repaired {name}", err=True)
+        typer.echo(f"tallystick: repaired {for_terminal(name)}", err=True)
 
 
 def _copy(client: Client, found: Backup, rate: float, quorum: int | None) -> list[str]:

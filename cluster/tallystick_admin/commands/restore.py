@@ -25,6 +25,7 @@ from tallystick.errors import ConfigurationError, InvalidArgument, TallystickErr
 from tallystick.errors.missing_extras import not_installed
 from tallystick.keys.keyfile import Signer, read_key_file
 from tallystick.profile import find_key, load_profile
+from tallystick.texts.escaping import for_terminal
 from tallystick.texts.members_files import read_given
 from tallystick_admin.backup_locations import members_in, storage_at
 from tallystick_admin.commands.audit import read_signed, roots_of
@@ -314,7 +315,7 @@ def _confirm(
             advice="To confirm, add --yes.",
         )
     for label, value in facts:
-        typer.echo(f"{label}  {value}", err=True)
+        typer.echo(f"{label}  {for_terminal(value)}", err=True)
     known = f", {counted(lost[-1].size - found.contents.tree.size, 'envelope')} at least" * bool(
         lost
     )
