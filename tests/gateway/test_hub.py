@@ -23,7 +23,7 @@ from tallystick import (
     write_key_file,
 )
 from tallystick.environment import MACHINE
-from tallystick.statements.commission import Totals
+from tallystick.statements.commission import Totals, follow
 from tallystick_gateway import ApiKeys, Gateway, Settings, limits, open_gateway
 from tallystick_gateway.billing.commission import collect
 from tallystick_gateway.billing.payer import Payee
@@ -290,7 +290,8 @@ async def test_the_commission_is_rounded_once_less_refunds_and_taken_once(place,
     async def collected():
         """Three replicas collect at once, each without any state."""
         account = bytes.fromhex(place.settings.account)
-        await asyncio.gather(*(collect(own, account, payee, card, Totals()) for _ in range(3)))
+        totals = await follow(own, payee.account, card.row.card, Totals(), payee.signer)
+        await asyncio.gather(*(collect(own, account, payee, card, totals) for _ in range(3)))
         return await place.commission()
 
     for calls in (1, 2, 3):  # each is 10.55, so rounding them one by one would give 33
