@@ -1,6 +1,6 @@
 # The image for nodes, gateways, relayers and all `tallystick` commands. Build it in the
 # repository's root: docker build --file deploy/Dockerfile --tag tallystick .
-FROM rust:1-slim-bookworm AS rust
+FROM rust:1.95-slim-bookworm AS rust
 
 FROM python:3.11-bookworm AS build
 COPY --from=rust /usr/local/rustup /usr/local/rustup
@@ -9,7 +9,7 @@ ENV RUSTUP_HOME=/usr/local/rustup CARGO_HOME=/usr/local/cargo PATH=/usr/local/ca
 COPY . /source
 RUN python -m venv /venv \
     && TALLYSTICK_CORE=yes /venv/bin/pip install --no-cache-dir \
-        --constraint /source/constraints.txt '/source[cluster,console,postgresql,s3]'
+        --constraint /source/constraints.txt '/source[cluster,export,postgresql,s3,tokenizers]'
 
 FROM python:3.11-slim-bookworm
 COPY --from=build /venv /venv

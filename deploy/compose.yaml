@@ -2,7 +2,11 @@
 # docs/operations/containers.md has the commands that set it up.
 name: tallystick
 
+# By default, Docker never rotates logs, and they share a disk with the nodes.
+x-logging: &logging {driver: json-file, options: {max-size: 20m, max-file: "5"}}
+
 x-tallystick: &tallystick
+  logging: *logging
   image: ${IMAGE:-tallystick}
   user: ${RUN_AS:?set RUN_AS to the owner of ./data, as UID:GID}
   working_dir: /data
@@ -45,6 +49,7 @@ services:
     build: {context: .., dockerfile: deploy/Dockerfile}
     profiles: [admin]
     entrypoint: [tallystick]
+    env_file: [{path: .env, required: false}, {path: admin.env, required: false}]
     environment: {<<: *database, TALLYSTICK_PROFILE: /data/ledger}
     extra_hosts: ["host.docker.internal:host-gateway"]
     volumes: [{<<: *data, source: ./data}]
@@ -67,6 +72,7 @@ services:
   gateway:
     <<: *tallystick
     command: [tallystick, gateway, run, --dir, /data, --workers, "${GATEWAY_WORKERS:-1}"]
+    env_file: [{path: .env, required: false}] # for the model servers' API keys
     environment:
       <<: *database
       TALLYSTICK_GATEWAY_ADMIN_TOKEN: ${TALLYSTICK_GATEWAY_ADMIN_TOKEN:-}
@@ -80,7 +86,8 @@ services:
         - import urllib.request as r; r.urlopen("http://127.0.0.1:8080/ready", timeout=5)
       start_period: 5m
     restart: unless-stopped
-    stop_grace_period: 60s
+    # The gateway ends its calls after `stop_after_s`, which can be up to an hour.
+    stop_grace_period: &calls-end 3660s
     volumes: [{<<: *data, source: ./data/gateway}]
 
   # The auditor's console. It has an AUDIT key, so it is apart from the gateway and never public.
@@ -97,6 +104,7 @@ services:
 
   proxy:
     image: caddy:2
+    logging: *logging
     entrypoint: [caddy]
     command: [run, --config, /settings/Caddyfile, --adapter, caddyfile]
     environment:
@@ -107,11 +115,12 @@ services:
       - ${PUBLISH_ON:-127.0.0.1}:80:80
       - ${PUBLISH_ON:-127.0.0.1}:443:443
     restart: unless-stopped
-    stop_grace_period: 60s
+    stop_grace_period: *calls-end
     volumes: ["./Caddyfile:/settings/Caddyfile:ro", "certificates:/data"]
 
   prometheus:
     image: prom/prometheus:v2.53.5
+    logging: *logging
     entrypoint: [prometheus]
     command: [--config.file=/settings/prometheus.yml, --storage.tsdb.path=/prometheus]
     ports: ["127.0.0.1:9090:9090"]
