@@ -24,6 +24,14 @@ REGISTRY_ADDRESSES: Final = (
     "--extra-index-" + "url",
 )
 
+# Matches an installer's command or a sentence that names this project without a source.
+_INSTALL_BY_NAME: Final = re.compile(
+    r"""(?:\b(?:pip[3x]?|uv(?:\ tool)?|poetry|pdm|conda)\s+(?:install|add|run)\s+(?:[\w=.-]+\ +)*?
+    |\buvx\s+|\binstall\s+(?=`tallystick\[))
+    [`'"]?tallystick(?:\[[^\]]*\])?+(?![\w/-]|\s*@)""",
+    re.VERBOSE | re.IGNORECASE,
+)
+
 CONFLICT_MARKERS: Final = ("<" * 7 + " ", ">" * 7 + " ")
 
 # Phrases that avoid the field's term, each with what to write instead. The list guards against a
@@ -105,6 +113,14 @@ def no_registry_addresses(source: Source) -> Iterator[Finding]:
         for address in REGISTRY_ADDRESSES:
             if address in line:
                 yield Finding(source.path, number, f"address of a package index: {address}")
+
+
+def no_install_by_name(source: Source) -> Iterator[Finding]:
+    """No advice to install this project from a package index, where it is not published."""
+    if "tallystick" in source.text:
+        for found in _INSTALL_BY_NAME.finditer(source.text):
+            number = source.text.count("\n", 0, found.start()) + 1
+            yield Finding(source.path, number, "install from a path or URL, not by name")
 
 
 def no_conflict_markers(source: Source) -> Iterator[Finding]:
