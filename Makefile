@@ -43,8 +43,11 @@ PYTEST_FLAGS ?=
 PARALLEL ?= -n 3 --no-loadscope-reorder --max-worker-restart=0
 # Directory for JUnit test reports. Empty for no reports.
 REPORTS ?=
-# 0, 1 or 2: run only this third of the tests that `make test` skips.
+# 0, 1 or 2: run only this part of the thorough tests (tests/parts.py).
 PART ?=
+# Not empty: leave out the installations whose result depends on what others have released lately.
+PINNED ?=
+SEEDS ?= 1
 ECONOMY ?=
 BENCH ?= --nodes 3 --profile bulk --seconds 20
 LOCUST ?=
@@ -137,9 +140,18 @@ economy: build
 test: build
 	@$(BIN)/pytest $(PARALLEL) $(if $(REPORTS),--junitxml=$(REPORTS)/test.xml) $(PYTEST_FLAGS)
 
+# Runs every suite, also after one has failed. The wheel comes before the Rust tests, which
+# overwrite the core that it can reuse.
 .PHONY: test-all
-test-all: test
-	@$(MAKE) test-install test-rest test-faults test-operations test-real test-browser fuzz-again
+test-all: build
+	@$(MAKE) --keep-going test test-install test-while-compiling test-core test-upgrade fuzz-again
+
+# These suites often wait, so cargo compiles meanwhile. Later suites report its errors.
+.PHONY: test-while-compiling
+test-while-compiling:
+	@nice -n 19 $(MAKE) compile-tests compile-release compile-fuzzers >/dev/null 2>&1 & \
+		trap wait EXIT; \
+		$(MAKE) --keep-going test-faults test-operations test-thorough test-real test-browser
 
 # The tests that `make test` skips.
 .PHONY: test-rest
@@ -150,11 +162,24 @@ test-thorough: build
 	@$(BIN)/pytest $(if $(PARALLEL),$(PARALLEL) -n 4) -m thorough $(if $(PART),--part $(PART)) \
 		$(if $(REPORTS),--junitxml=$(REPORTS)/rest.xml) $(PYTEST_FLAGS)
 
-# Installs into empty environments: from a git URL, from the wheel, and alongside LiteLLM.
+# Installs into empty environments: from a git URL, from the wheel, alongside LiteLLM, at the lower
+# bounds of the dependencies, and on conda-forge's newest Python.
 .PHONY: test-install
 test-install: build
 	@$(BIN)/pytest $(if $(PARALLEL),$(PARALLEL) -n 2 --dist loadfile) -m install tests/project \
+		$(if $(PINNED),-k 'not unpinned') \
 		$(if $(REPORTS),--junitxml=$(REPORTS)/install.xml) $(PYTEST_FLAGS)
+
+# A rolling upgrade from the last release, which is built from the git history.
+.PHONY: test-upgrade
+test-upgrade: build
+	@$(BIN)/pytest -m install tests/released \
+		$(if $(REPORTS),--junitxml=$(REPORTS)/upgrade.xml) $(PYTEST_FLAGS)
+
+# Three years of a ledger and a hub for each of SEEDS. The thorough tests have a short version.
+.PHONY: test-ageing
+test-ageing: build
+	@for seed in $(SEEDS); do $(BIN)/python -m tests.ageing --seed $$seed; done
 
 # Disk failures under a running node, injected with libfiu.
 .PHONY: test-faults
@@ -247,10 +272,14 @@ test-core: build
 	@cd core && TALLYSTICK_BLOCKS="$(CURDIR)/$(REPLAYED)" cargo test --quiet --no-default-features
 	@$(BIN)/python -m tests.fuzz.compare $(REPLAYED)
 
-# These two only compile for `test-core` and `fuzz`. .ci/run calls them while other tests wait.
+# These only compile for `test-core`, `test-upgrade` and `fuzz`, while other tests wait.
 .PHONY: compile-tests
 compile-tests:
 	@cd core && cargo test --quiet --no-default-features --no-run
+
+.PHONY: compile-release
+compile-release:
+	@$(BIN)/python -c 'from tests.released import programs; programs.build_last()'
 
 .PHONY: compile-fuzzers
 compile-fuzzers:

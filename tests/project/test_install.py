@@ -1,31 +1,40 @@
 """The project installs and runs in an empty environment outside the checkout.
 
-It is installed once from the wheel and once from a git URL, which uses the last commit.
+It is installed from the wheel, and from a git URL, which uses the last commit. The same wheel is
+also installed without the pinned versions: at the declared lower bounds, and with the newest
+dependencies on conda-forge's newest Python.
 """
 
 import json
 import os
 import re
 import shlex
+import shutil
 import subprocess
 import sys
+import tomllib
 import urllib.request
 import venv
 from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
+from urllib.error import HTTPError
 
 import pytest
+from packaging.requirements import Requirement
+from tests.cluster.nodes import until
+from tests.gateway.processes import ledger
 
 pytestmark = [pytest.mark.install, pytest.mark.cluster, pytest.mark.timeout(1200)]
+
+EXTRAS = "cluster,export,postgresql,s3,tokenizers"  # all that users run in production
 
 
 class Place:
     """An empty directory with its own virtual environment, for running commands as a user would."""
 
     def __init__(self, directory: Path, repository_root: Path) -> None:
-        """Creates the virtual environment."""
-        self.directory = directory
-        venv.create(directory / "environment")
+        self.directory, self.extras = directory, ""
         programs = directory / "environment/bin"
         self.pip = (sys.executable, "-m", "pip", "--python", str(programs / "python"))
         self.variables = os.environ | {
@@ -37,6 +46,13 @@ class Place:
         }
         for name in ("PYTHONPATH", "PYTHONDONTWRITEBYTECODE"):
             self.variables.pop(name, None)
+
+    def create_with_conda(self, python: str) -> None:
+        """Creates the environment with a Python from conda-forge, and without pinned versions."""
+        assert shutil.which("micromamba"), "This needs micromamba: https://mamba.readthedocs.io"
+        create = ("micromamba", "create", "-qy", "--prefix", str(self.directory / "environment"))
+        self.run(*create, "--override-channels", "--channel", "conda-forge", python)
+        del self.variables["PIP_CONSTRAINT"]
 
     def run(self, *command: str) -> str:
         """Runs a command, which must succeed, and returns its output."""
@@ -52,20 +68,68 @@ class Place:
         return ran.stdout
 
 
-@pytest.fixture(scope="module", params=["wheel", "git"])
+def lower_bounds(repository_root: Path) -> str:
+    """Returns a requirements file with the oldest allowed version of each direct dependency."""
+    project = tomllib.loads((repository_root / "pyproject.toml").read_text())["project"]
+    extras = project["optional-dependencies"]
+    shipped = extras.keys() - {"dev", "docs", "loadtests"}
+    declared = {*project["dependencies"]}.union(*(extras[each] for each in shipped))
+    lines = []
+    for requirement in map(Requirement, sorted(declared)):
+        if requirement.name != "tallystick":
+            (bound,) = (each.version for each in requirement.specifier if each.operator == ">=")
+            lines.append(f"{requirement.name}=={bound}\n")
+    return "".join(lines)
+
+
+@pytest.fixture(scope="module")
+def wheel(repository_root: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
+    made = Place(tmp_path_factory.mktemp("dist"), repository_root)
+    options = (f"WHEELS={made.directory}", "CARGO_PROFILE=dev")
+    made.run("make", "-C", str(repository_root), "wheel", *options)
+    (built,) = made.directory.glob("tallystick-*-cp311-abi3-manylinux_*.whl")
+    return built
+
+
+@pytest.fixture(scope="module")
+def newest(repository_root: Path, tmp_path_factory: pytest.TempPathFactory) -> Place:
+    made = Place(tmp_path_factory.mktemp("newest"), repository_root)
+    made.create_with_conda("python")
+    return made
+
+
+def python_for_servers(newest: Place, wheel: Path) -> str:
+    """Selects the newest Python, or the one before while a server's dependency has no wheel."""
+    try:
+        newest.run(*newest.pip, "install", "--dry-run", "--only-binary=:all:", f"{wheel}[{EXTRAS}]")
+    except AssertionError as error:
+        if "no matching distribution" not in str(error).lower():
+            raise
+        return "python<" + re.search(r"3\.\d+", newest.run("python", "--version"))[0]
+    return "python"
+
+
+@pytest.fixture(scope="module", params=["wheel", "unpinned-oldest", "unpinned-newest", "git"])
 def place(
-    request: pytest.FixtureRequest, repository_root: Path, tmp_path_factory: pytest.TempPathFactory
+    request: pytest.FixtureRequest,
+    repository_root: Path,
+    tmp_path_factory: pytest.TempPathFactory,
+    wheel: Path,
 ) -> Iterator[Place]:
     """An environment with the project installed, including the node's dependencies."""
     made = Place(tmp_path_factory.mktemp(request.param), repository_root)
-    if request.param == "git":
-        source = f"git+{repository_root.as_uri()}"
+    if request.param == "unpinned-newest":
+        made.create_with_conda(python_for_servers(request.getfixturevalue("newest"), wheel))
     else:
-        options = (f"WHEELS={made.directory}", "CARGO_PROFILE=dev")
-        made.run("make", "-C", str(repository_root), "wheel", *options)
-        (wheel,) = made.directory.glob("tallystick-*-cp311-abi3-manylinux_*.whl")
-        source = wheel.as_uri()
-    made.run(*made.pip, "install", "--quiet", "--no-compile", f"tallystick[cluster] @ {source}")
+        venv.create(made.directory / "environment")
+    if request.param == "unpinned-oldest":
+        (made.directory / "oldest.txt").write_text(lower_bounds(repository_root))
+        made.variables["PIP_CONSTRAINT"] = "oldest.txt"
+        # First, because pip searches for minutes if an extra cannot meet a constraint.
+        made.run(*made.pip, "install", "-q", "--no-compile", "--only-binary=:all:", "-roldest.txt")
+    source = f"git+{repository_root.as_uri()}" if request.param == "git" else wheel.as_uri()
+    made.extras = EXTRAS if "unpinned" in request.param else "cluster"
+    made.run(*made.pip, "install", "-q", "--no-compile", f"tallystick[{made.extras}] @ {source}")
     if request.param == "git":  # or cargo confuses the commit's core with the working tree's
         manifest = str(repository_root / "core/Cargo.toml")
         made.run("cargo", "clean", "--manifest-path", manifest, "--package", "tallystick_core")
@@ -73,27 +137,55 @@ def place(
     made.run("tallystick", "cluster", "down")
 
 
+@contextmanager
+def running_dev(programs: Path, directory: Path, variables: dict | None = None) -> Iterator[dict]:
+    """Runs `tallystick dev`, and yields what it prints."""
+    command = [programs / "tallystick", "dev", "--json", "--dir", "dev"]
+    with subprocess.Popen(command, cwd=directory, env=variables, stdout=subprocess.PIPE) as process:
+        try:
+            yield json.loads(process.stdout.readline())
+        finally:
+            process.terminate()
+    assert process.returncode == 0
+
+
+def paid_call(dev: dict) -> dict:
+    body = {"model": dev["model"], "messages": [{"role": "user", "content": "Hello!"}]}
+    headers = {"Authorization": f"Bearer {dev['api_key']}"}
+    address = f"{dev['base_url']}/chat/completions"
+    request = urllib.request.Request(address, json.dumps(body).encode(), headers)
+    with urllib.request.urlopen(request, timeout=60) as response:
+        return json.load(response)
+
+
 def test_all_that_is_needed_comes_with_it(place: Place) -> None:
     place.run(*place.pip, "check")
     home = place.run("python", "-c", "import tallystick_core; print(tallystick_core.__file__)")
     assert Path(home).is_relative_to(place.directory)
+    if place.extras == EXTRAS:
+        optional = "psycopg, pyarrow.parquet, tokenizers, tallystick_admin.s3_storage"
+        place.run("python", "-c", f"import {optional}, tallystick_console.stripe_webhook")
+
+
+def test_commands_show_their_help_and_report_failures(place: Place) -> None:
+    assert "gateway" in place.run("tallystick", "--help")
+    assert "--decide" in place.run("tallystick", "restore", "--help")
+    for mistake in ("verify missing-file", "verify --missing-option", "missing-command"):
+        said = place.run("sh", "-c", f"! tallystick {mistake} 2>&1")
+        assert "Traceback" not in said
 
 
 def test_a_paid_model_answers_to_one_command(place: Place) -> None:
-    command = [str(place.directory / "environment/bin/tallystick"), "dev", "--json", "--dir", "dev"]
-    with subprocess.Popen(
-        command, cwd=place.directory, env=place.variables, stdout=subprocess.PIPE, text=True
-    ) as process:
-        assert process.stdout is not None
-        said = json.loads(process.stdout.readline())
-        body = {"model": said["model"], "messages": [{"role": "user", "content": "Hello!"}]}
-        headers = {"Authorization": f"Bearer {said['api_key']}"}
-        address = f"{said['base_url']}/chat/completions"
-        request = urllib.request.Request(address, json.dumps(body).encode(), headers)
-        with urllib.request.urlopen(request, timeout=60) as response:
-            assert json.load(response)["usage"]["cost"] > 0
-        process.terminate()
-    assert process.returncode == 0
+    with running_dev(place.directory / "environment/bin", place.directory, place.variables) as dev:
+        assert paid_call(dev)["usage"]["cost"] > 0
+        console = dev["base_url"].replace("/v1", "/console/")
+
+        def login_page() -> bytes | None:
+            with suppress(HTTPError), urllib.request.urlopen(console, timeout=60) as response:
+                return response.read()
+            return None
+
+        assert b"<form" in until(login_page, "the console")
 
 
 def test_a_cluster_starts_and_its_first_payment_is_proved(place: Place) -> None:
@@ -104,12 +196,24 @@ def test_a_cluster_starts_and_its_first_payment_is_proved(place: Place) -> None:
     assert said[-1].splitlines()[-1] == "Verified."
 
 
-def test_the_example_of_the_readme_runs(place: Place, repository_root: Path) -> None:
+def run_readme_example(place: Place, repository_root: Path) -> None:
     readme = (repository_root / "README.md").read_text(encoding="utf-8")
     (example,) = re.findall(r"```python\n(.*?)```", readme, re.DOTALL)
     (profile,) = re.findall(r'from_profile\("(.*?)"\)', example)
     said = place.run("python", "-c", example.replace(profile, "tallystick-cluster"))
     assert said.split()[1:] == ["7250", "2750"]
+
+
+def test_the_example_of_the_readme_runs(place: Place, repository_root: Path) -> None:
+    run_readme_example(place, repository_root)
+
+
+def test_the_unpinned_sdk_pays_on_the_newest_python(
+    newest: Place, wheel: Path, repository_root: Path
+) -> None:
+    newest.run(*newest.pip, "install", "-q", "--no-compile", "--only-binary=:all:", str(wheel))
+    with ledger(newest.directory / "tallystick-cluster", 1):
+        run_readme_example(newest, repository_root)
 
 
 def test_the_demo_runs(place: Place) -> None:

@@ -2,12 +2,16 @@
 
 import io
 import os
+import shutil
 import subprocess
 import sys
+import sysconfig
 import tarfile
+import venv
 from dataclasses import dataclass
 from pathlib import Path
 
+RELEASES = {"0.1.0": "958846b", "0.2.0": "ba0f914e", "0.3.0": "84b1a3f7", "0.4.0": "8918299f"}
 ROOT = Path(__file__).resolve().parents[2]
 # Kept between runs: a build takes minutes.
 BUILDS = ROOT / ".build" / "released"
@@ -63,6 +67,46 @@ def build(commit: str) -> Program:
     Raises:
         subprocess.CalledProcessError: This clone does not have the commit, or the build failed.
     """
+    directory = _sources(commit)
+    subprocess.run(["make", "build"], check=True, cwd=directory, env=os.environ | QUICK_BUILD)
+    return Program(directory / ".venv" / "bin")
+
+
+def build_last() -> Program:
+    """Builds the last release with this checkout's Python packages and compiled crates."""
+    directory = _sources([*RELEASES.values()][-1])
+    if not any(directory.glob("core/python/tallystick_core/*.so")):
+        _compile_core(directory)
+    environment = directory / "environment"
+    program = Program(environment / "bin")
+    if not (program.binaries / "tallystick").exists():
+        venv.create(environment, symlinks=True)
+        (packages,) = environment.glob("lib/*/site-packages")
+        # Python ignores the .pth files in that folder, and with them this checkout's own code.
+        (packages / "dependencies.pth").write_text(sysconfig.get_path("purelib"))
+        install = [program.python, "-m", "pip", "install", "--quiet", "--ignore-installed"]
+        install += ["--no-deps", "--no-build-isolation", "--editable", directory]
+        subprocess.run(install, check=True, env=os.environ | {"TALLYSTICK_CORE": "no"})
+    return program
+
+
+def _compile_core(directory: Path) -> None:
+    """Compiles in a copy of cargo's output, because cargo cannot tell the two cores apart."""
+    target = directory / "core/target"
+    if (compiled := ROOT / "core/target/debug").is_dir():
+        own = shutil.ignore_patterns("*tallystick*", "lib_core*")
+        shutil.copytree(compiled, target / "debug", ignore=own, dirs_exist_ok=True)
+    variables = os.environ | {
+        "CARGO_TARGET_DIR": str(target),
+        "SETUPTOOLS_RUST_CARGO_PROFILE": "dev",
+        "TALLYSTICK_CORE": "yes",
+    }
+    command = [sys.executable, "setup.py", "--quiet", "build_ext", "--inplace"]
+    subprocess.run(command, check=True, cwd=directory, env=variables)
+    shutil.rmtree(target)
+
+
+def _sources(commit: str) -> Path:
     git = ["git", "-C", ROOT]
     name = subprocess.run(
         [*git, "rev-parse", "--verify", f"{commit}^{{commit}}"],
@@ -75,5 +119,4 @@ def build(commit: str) -> Program:
         partial = directory.with_suffix(".partial")
         extract(name, partial)
         partial.rename(directory)
-    subprocess.run(["make", "build"], check=True, cwd=directory, env=os.environ | QUICK_BUILD)
-    return Program(directory / ".venv" / "bin")
+    return directory

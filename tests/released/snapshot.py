@@ -2,8 +2,8 @@
 
     python -m tests.released.snapshot 0.4.0
 
-To add a release, add its commit to `RELEASES` first. A snapshot has the entries that its release
-added or changed, so the public API of a release is its snapshot on top of the earlier ones.
+To add a release, add its commit to `programs.RELEASES` first. A snapshot has the entries that its
+release added or changed, so the public API of a release is its snapshot on top of the earlier ones.
 `test_public_api.py` checks all of them.
 """
 
@@ -14,9 +14,8 @@ import tempfile
 from pathlib import Path
 
 from tests.released import interfaces, python_api
-from tests.released.programs import ROOT, extract
+from tests.released.programs import RELEASES, ROOT, extract
 
-RELEASES = {"0.1.0": "958846b", "0.2.0": "ba0f914e", "0.3.0": "84b1a3f7", "0.4.0": "8918299f"}
 SOURCES = ("client", "cluster", "ledger", "loadtests", "node", "proto")
 # Imports the packages from the current directory. Only the compiled core is this checkout's.
 DESCRIBE = f"""

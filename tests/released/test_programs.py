@@ -10,7 +10,7 @@ from pathlib import Path
 
 import grpc
 import pytest
-from tests.released.snapshot import RELEASES
+from tests.released.programs import RELEASES
 
 from tallystick_cluster.layout import ClusterLayout, create_cluster
 from tallystick_cluster.manage import start_node, stop_nodes, wait_ready

@@ -1,5 +1,6 @@
 """Upgrades three nodes from a release to the current code while two programs keep paying.
 
+    make test-upgrade                               # the last release
     python -m tests.released.upgrade 958846b        # 0.1.0, with version 1 of the rules
     python -m tests.released.upgrade ba0f914e       # with version 2
 
