@@ -5,15 +5,15 @@ reproduces on every machine. To search for new examples, run `pytest --hypothesi
 
 Tests run on xdist workers. Cluster tests wait for elections and must not disturb each other, so
 they are limited to two workers: one for `tests/cluster`, which kills nodes, and one for the rest.
-In the thorough suite, `tests/cluster` gets two workers because it has many more tests there.
-Tests marked `patient` may run alongside them, since they kill no node and mostly wait for a card to
-take effect. All other tests are distributed by module.
+In the thorough suite, `tests/cluster` gets two workers and `tests/gateway` one of its own.
+Tests marked `patient` may run alongside them, since they kill no node. All other
+tests are distributed by module.
 
 Every worker imports all tests, which must be compiled first. Each worker starts with a different
 folder, so it finds the others already compiled.
 
-`--part N` skips two thirds of the thorough tests. The choice depends only on their names, so parts
-0, 1 and 2 together cover all of them (`parts.py`).
+`--part N` selects some of the thorough tests. The choice depends only on their names, so parts 0,
+1 and 2 together cover all of them (`parts.py`).
 """
 
 import gc
@@ -86,9 +86,11 @@ class _ClustersInTurn(LoadScopeScheduling):  # type: ignore[misc]  # it has no t
         module = nodeid.partition("::")[0]
         if _place(module):
             return module
+        is_thorough = self.config.option.markexpr == "thorough"
+        if is_thorough and module.startswith("tests/gateway/"):
+            return "gateways"
         if not module.startswith("tests/cluster/"):
             return "nodes are used"
-        is_thorough = self.config.option.markexpr == "thorough"
         return f"nodes die {crc32(module.encode()) % 2 if is_thorough else 0}"
 
 
@@ -150,7 +152,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         left_out = {
             item
             for item in items
-            if item.get_closest_marker("thorough") and parts.part_of(item.nodeid) != part
+            if item.get_closest_marker("thorough") and not parts.includes(part, item.nodeid)
         }
         config.hook.pytest_deselected(items=list(left_out))
         items[:] = [item for item in items if item not in left_out]

@@ -12,6 +12,9 @@ concurrency:
   group: ci-${{ github.ref }}
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
+env:
+  RUSTUP_TOOLCHAIN: 1.95.0 # a newer clippy has new warnings, which are errors here
+
 jobs:
   checks:
     runs-on: ubuntu-24.04
@@ -29,10 +32,36 @@ jobs:
           micromamba-binary-path: ${{ runner.temp }}/bin/micromamba
           init-shell: none
       - run: echo "$RUNNER_TEMP/bin" >> "$GITHUB_PATH"
-      - run: .ci/run
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile default
+      # As root, because `make test-operations` creates network namespaces.
+      - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/run
       - uses: actions/upload-artifact@v4
         if: ${{ !cancelled() }}
         with:
           name: reports
           path: .build/reports
           include-hidden-files: true
+
+  containers:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    defaults:
+      run:
+        working-directory: deploy
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - name: Build the image, and run the commands of the manual
+        run: |
+          mkdir -m 700 data
+          echo "RUN_AS=$(id -u):$(id -g)" > .env
+          docker compose build admin
+          {
+            echo 'tallystick() { docker compose run --rm -T admin "$@"; }'
+            sed -n '/^...console$/,/^...$/{/^[$ ] /s/^[$] //p;/^    /p}' ../docs/operations/containers.md
+          } > "$RUNNER_TEMP/manual.sh"
+          bash -eux "$RUNNER_TEMP/manual.sh"
+          docker compose up --detach --wait
+      - if: ${{ failure() }}
+        run: docker compose logs

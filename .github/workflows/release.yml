@@ -11,23 +11,22 @@ jobs:
   wheels:
     strategy:
       matrix:
-        # The oldest supported glibc, so that the wheels also install on newer systems.
-        runner: [ubuntu-22.04, ubuntu-22.04-arm]
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
     runs-on: ${{ matrix.runner }}
+    # Wheels that are built on Debian 12 need only glibc 2.34.
+    container: rust:1.95-bookworm
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
-      - uses: actions/setup-python@v5
-        with:
-          python-version: "3.11"
+      - run: apt-get update -qq && apt-get install -y -qq python3-venv
       - name: Check that the tag matches the version
         run: grep -Fx "version = \"${GITHUB_REF_NAME#v}\"" pyproject.toml
       - run: make wheel
       - name: Start a cluster from the wheel
         run: |
-          python -m venv "$RUNNER_TEMP/venv"
+          python3 -m venv "$RUNNER_TEMP/venv"
           "$RUNNER_TEMP/venv/bin/pip" install -c constraints.txt "$(echo dist/*.whl)[cluster]"
           cd "$RUNNER_TEMP"
           venv/bin/tallystick cluster up

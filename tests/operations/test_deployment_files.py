@@ -1,7 +1,9 @@
 """The systemd units and the GitHub workflows pass their own tools' checks."""
 
+import json
 import re
 import shlex
+import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -9,6 +11,8 @@ from string import Template
 
 import pytest
 from tests.operations.network import program, run
+
+from tallystick_gateway import Settings, limits
 
 pytestmark = pytest.mark.operations
 
@@ -33,5 +37,26 @@ def test_a_unit_is_valid_and_its_command_looks_for_the_settings(
 
 def test_the_workflows_are_valid(repository_root: Path) -> None:
     workflows = sorted(repository_root.glob(".github/workflows/*.yml"))
-    assert len(workflows) == 2
+    assert len(workflows) == 3
     run(program("actionlint"), *workflows)
+
+
+def test_the_unit_has_a_home_and_outlasts_the_longest_shutdown(repository_root: Path) -> None:
+    text = (repository_root / "deploy/systemd/tallystick-gateway.service").read_text()
+    unit = dict(re.findall(r"(?m)^(?:Environment=)?(\w+)=(.*)", text))
+    assert unit["HOME"] == f"/var/lib/{unit['StateDirectory']}"
+    longest_s = max(getattr(x, "le", 0) for x in Settings.model_fields["stop_after_s"].metadata)
+    assert int(unit["TimeoutStopSec"]) > longest_s + limits.STOP_MARGIN_S
+
+
+def test_compose_rotates_logs_and_passes_secrets_only_where_needed(
+    repository_root: Path, tmp_path: Path
+) -> None:
+    shutil.copy(repository_root / "deploy/compose.yaml", tmp_path)
+    (tmp_path / ".env").write_text("RUN_AS=1:1\nMODEL_KEY=a\n")
+    (tmp_path / "admin.env").write_text("AWS_ACCESS_KEY_ID=b\n")
+    options = ("--profile", "*", "config", "--format", "json")
+    services = json.loads(run(program("docker-compose"), *options, cwd=tmp_path))["services"]
+    for variable, wanted in (("MODEL_KEY", {"admin", "gateway"}), ("AWS_ACCESS_KEY_ID", {"admin"})):
+        assert {x for x in services if variable in services[x].get("environment", ())} == wanted
+    assert all(each["logging"]["options"]["max-size"] for each in services.values())

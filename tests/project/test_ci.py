@@ -41,8 +41,9 @@ def test_only_a_suite_that_ran_is_complete(
     assert ("report.xml" in answer.stderr) is not complete
 
 
-def test_the_merge_check_is_valid_bash(repository_root: Path) -> None:
-    script = repository_root / ".ci/run"
+@pytest.mark.parametrize("name", ["run", "install-packages"])
+def test_the_merge_check_is_valid_bash(repository_root: Path, name: str) -> None:
+    script = repository_root / ".ci" / name
     subprocess.run(["bash", "-n", str(script)], check=True)
     assert script.stat().st_mode & 0o100
 
@@ -98,8 +99,16 @@ def test_three_parts_are_all_thorough_tests(repository_root):
     modules = (repository_root / "tests").rglob("test_*.py")
     thorough = [each for each in modules if "mark.thorough" in each.read_text()]
     names = [f"{each.relative_to(repository_root)}::test" for each in thorough]
-    sizes = Counter(map(parts.part_of, names))
+    rotating = [each for each in names if not each.startswith(parts.EVERY_PART)]
+    sizes = Counter(x for x in range(parts.COUNT) for each in rotating if parts.includes(x, each))
+    assert sizes.total() == len(rotating)
     assert set(sizes) == set(range(parts.COUNT))
-    assert min(sizes.values()) > len(names) / 6
+    assert min(sizes.values()) > len(rotating) / 6
     script = (repository_root / ".ci/run").read_text()
     assert set(re.findall(r"^    (\d)\) step", script, re.MULTILINE)) == set(map(str, sizes))
+
+
+@pytest.mark.parametrize("folder", ["ageing", "console", "gateway", "hostile", "top_up"])
+def test_every_part_has_the_tests_of_money_and_access(repository_root, folder):
+    assert (repository_root / "tests" / folder).is_dir()
+    assert all(parts.includes(x, f"tests/{folder}/test_new.py::test") for x in range(parts.COUNT))

@@ -1,0 +1,46 @@
+name: All tests
+
+on:
+  schedule:
+    - cron: "17 3 * * *"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+env:
+  RUSTUP_TOOLCHAIN: 1.95.0
+
+jobs:
+  tests:
+    strategy:
+      fail-fast: false
+      matrix:
+        target: [test-all, test-ageing]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 180
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0 # some tests read earlier releases from the history
+          persist-credentials: false
+      - uses: actions/setup-python@v5
+        with:
+          python-version: "3.11"
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          micromamba-binary-path: ${{ runner.temp }}/bin/micromamba
+          init-shell: none
+      - run: echo "$RUNNER_TEMP/bin" >> "$GITHUB_PATH"
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile default
+      - run: .ci/install-packages
+      # As root, because `make test-operations` creates network namespaces.
+      - run: >-
+          sudo --preserve-env env "PATH=$PATH" "HOME=$HOME"
+          make ${{ matrix.target }} REPORTS=.build/reports SEEDS="1 2 3 4 5"
+      - uses: actions/upload-artifact@v4
+        if: ${{ !cancelled() && matrix.target == 'test-all' }}
+        with:
+          name: reports
+          path: .build/reports
+          include-hidden-files: true
