@@ -173,10 +173,10 @@ def _require_payment(amount: int) -> None:
 
 
 async def _refund(top_ups: TopUps, refund: _Refund) -> _Response:
-    amount = refund.amount if refund.amount_refunded is None else refund.amount_refunded
+    totals = (0, refund.amount) if refund.amount_refunded is None else (refund.amount_refunded, 0)
     is_full = refund.refunded or refund.amount_refunded == refund.amount
     status = "recorded"
-    for credit in await top_ups.refund(refund.payment_intent, amount, is_full=is_full):
+    for credit in await top_ups.refund(refund.payment_intent, *totals, is_full=is_full):
         status = credit.status
         _log.warning("%s was refunded or disputed. Its status is: %s.", credit.name, status)
     return 200, {"status": status}

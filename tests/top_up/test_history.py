@@ -14,7 +14,7 @@ from tallystick.statements._restores import Restore
 from tallystick_gateway import Gateway
 from tallystick_gateway.errors import CreditPending
 from tallystick_gateway.store.database import Database
-from tallystick_gateway.top_up import TopUps, float_account
+from tallystick_gateway.top_up import TopUps, float_account, service
 from tallystick_gateway.top_up.float_account import FloatHistory
 from tallystick_gateway.top_up.payments import Payments
 
@@ -102,6 +102,24 @@ async def test_more_lost_payments_than_a_page_are_paid_in_one_run(shop: Shop, mo
         payments.record("bank", str(n), ann, USD, "")
         payments.complete(replace(kept, payment_id=str(n), sequence=kept.sequence + n))
     assert (await shop.top_ups.retry_pending(), await shop.balance(ann)) == (5, 6 * USD)
+
+
+async def test_a_lost_redemption_is_paid_although_its_batch_was_revoked_later(shop: Shop):
+    ann, top_ups, payments = await shop.account(), shop.top_ups, Payments(shop.database)
+    first, second = await top_ups.create_codes(USD, 2, batch_id="b")
+    lost = replace(await top_ups.redeem(first, ann), payment_id=top_ups._codes.look_up(second)[0])
+    payments.record("code", lost.payment_id, ann, USD, "")
+    payments.complete(lost)
+    await top_ups.revoke_batch("b")
+    assert (await top_ups.retry_pending(), await shop.balance(ann)) == (1, 2 * USD)
+
+
+async def test_a_repeat_is_answered_while_the_ledger_is_silent(shop: Shop, monkeypatch):
+    ann = await shop.account()
+    paid = await shop.top_ups.credit("bank", "1", ann, USD)
+    monkeypatch.setattr(service, "RECHECK_TIMEOUT_S", 0.01)
+    monkeypatch.setattr(float_account, "restore_since", lambda *_: asyncio.Future())
+    assert (await shop.top_ups.credit("bank", "1", ann, USD)).sequence == paid.sequence
 
 
 async def test_a_new_key_needs_no_restart(shop: Shop):

@@ -17,6 +17,7 @@ from tallystick import AsyncClient
 from tallystick_console import stripe_webhook
 from tallystick_console.stripe_webhook import receive
 from tallystick_gateway import ApiKeys, Gateway, Payer
+from tallystick_gateway.errors import CreditFailed, FloatExhausted
 from tallystick_gateway.fairness import RateLimit
 from tallystick_gateway.http.admin import TOKEN_VARIABLE
 from tallystick_gateway.logins import Login, Logins, Role
@@ -173,9 +174,9 @@ async def test_a_fixed_credit_ignores_discounts_and_tax(shop: Shop, ann):
 
 
 def refund(cents: int, intent: str = "pi_1", kind: str = "charge.refunded") -> str:
-    charge = {"payment_intent": intent, "amount": 12_000}
+    charge = {"payment_intent": intent, "amount": cents}
     if kind == "charge.refunded":
-        charge |= {"amount_refunded": cents, "refunded": cents == 12_000}
+        charge |= {"amount": 12_000, "amount_refunded": cents, "refunded": cents == 12_000}
     return json.dumps({"type": kind, "livemode": True, "data": {"object": charge}})
 
 
@@ -206,6 +207,19 @@ async def test_only_the_seller_releases_a_held_payment(shop: Shop, ann, cause, c
     await shop.top_ups.credit("stripe", "cs_live_1", ann, 119 * USD, "Reviewed")
     assert await deliver(shop, refund(12_000)) == (200, "credited")
     assert await shop.balance(ann) == 119 * USD
+
+
+async def test_a_review_survives_a_redelivery_but_not_a_new_dispute(shop: Shop, ann):
+    paid = event(ann, amount_total=12_000)
+    for body in (paid, refund(100)):
+        await deliver(shop, body)
+    with pytest.raises(CreditFailed, match="does not exist"):
+        await shop.top_ups.credit("stripe", "cs_live_1", b"x" * 16, 40 * USD)
+    assert await deliver(shop, paid) == (200, "failed")
+    with pytest.raises(FloatExhausted):
+        await shop.top_ups.credit("stripe", "cs_live_1", ann, 119 * USD)
+    assert await deliver(shop, refund(100)) == (200, "pending")
+    assert await deliver(shop, refund(50, kind="charge.dispute.created")) == (200, "failed")
 
 
 async def test_a_refund_keeps_a_signed_transfer_from_being_sent(shop: Shop, ann, monkeypatch):

@@ -107,12 +107,17 @@ class Codes:
             for x in rows
         ]
 
+    def mark_credited(self, payment_id: str) -> None:
+        """Exempts a code from its batch's revocation, before its lost transfer is made again."""
+        self._database.write_document(f"credited {payment_id}", {})
+
     def is_revoked(self, payment_id: str) -> bool:
         query = select(CODE_BATCHES.c.is_revoked).where(
             CODES.c.hash == payment_id, CODES.c.batch == CODE_BATCHES.c.id
         )
         with self._database.connect() as connection:
-            return bool(connection.scalar(query))
+            is_revoked = bool(connection.scalar(query))
+        return is_revoked and self._database.read_document(f"credited {payment_id}") is None
 
     def revoke(self, batch_id: str) -> None:
         require_id("batch id", batch_id)

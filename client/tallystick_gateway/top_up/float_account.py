@@ -24,6 +24,7 @@ from tallystick import (
     Outcome,
     Scope,
     Signer,
+    TallystickError,
     Transfer,
 )
 from tallystick.environment import MACHINE
@@ -34,6 +35,7 @@ from tallystick.statements._restores import restore_since
 from tallystick_gateway.settings import TopUp
 from tallystick_gateway.store.database import Database
 from tallystick_gateway.store.float_cache import CachedTransfer, FloatCache, Progress
+from tallystick_gateway.top_up.codes import CODE_SOURCE, Codes
 from tallystick_gateway.top_up.payments import Credit, Payments, require_amount
 
 _TRANSFERS: Final = HistoryFilter(kinds=(Kind.TRANSFER,), outcome=Outcome.EXECUTED)
@@ -119,6 +121,18 @@ class FloatHistory:
         account = AccountId(bytes.fromhex(row.account))
         paid = replace(credit, account=account, amount=int(row.amount))
         return replace(paid, sequence=row.sequence, float_account=row.float_account)
+
+    async def recheck(self, timeout_s: float) -> None:
+        """Looks for lost payments. It gives up at an error or the timeout, unless the ledger is
+        known to have been restored.
+        """
+        with suppress(TallystickError):
+            try:
+                await asyncio.wait_for(self.catch_up(), timeout_s)
+            except TimeoutError:
+                progress = await asyncio.to_thread(self._cache.progress)
+                if progress.epoch and not progress.is_verified:
+                    await self.catch_up()
 
     async def catch_up(
         self, step_timeout_s: float | None = None, *, starts_over: bool = False
@@ -214,6 +228,9 @@ class FloatHistory:
             return []
         if lost and step.is_last:  # there may be more than `paid` has room for
             new = replace(new, is_verified=False)
+        for credit in lost:
+            if credit.source == CODE_SOURCE:
+                Codes(self._database).mark_credited(credit.payment_id)
         with self._database.connect() as connection:
             if not self._cache.swap(connection, old, new):
                 return None

@@ -117,11 +117,11 @@ class Payments:
         note: str,
         failure: str = "",
         *,
-        is_reviewed: bool = False,
+        replaces: bool = True,
     ) -> bool:
         """Records a payment unless it is known, and returns whether it did. A payment without a
-        `failure` replaces the account and amount of one that has failed and is not cancelled;
-        of one that is held, only if it `is_reviewed`.
+        `failure` replaces the account and amount of one that has failed and is not cancelled,
+        unless `replaces` is false.
         """
         if not re.fullmatch("[a-z0-9][a-z0-9._-]{0,31}", source):
             raise InvalidArgument(
@@ -135,13 +135,13 @@ class Payments:
         insert = self._database.insert(CREDITS).values(
             **values, **row, created_at_ns=time.time_ns(), sequence=0
         )
-        if failure:
+        if failure or not replaces:
             insert = insert.on_conflict_do_nothing()
         else:
             insert = insert.on_conflict_do_update(
                 index_elements=list(CREDITS.primary_key),
                 set_=values | ({"note": note} if note else {}),
-                where=CREDITS.c.failure.not_in(("", CANCELLED, *(() if is_reviewed else (HELD,)))),
+                where=CREDITS.c.failure.not_in(("", CANCELLED)),
             )
         with self._database.connect() as connection:
             return bool(connection.execute(insert).rowcount)

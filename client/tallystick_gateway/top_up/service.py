@@ -76,6 +76,7 @@ from tallystick_gateway.top_up.payments import (
 )
 
 CREDIT_TIMEOUT_S: Final = 15  # a browser or Stripe is waiting; the payment then stays pending
+RECHECK_TIMEOUT_S: Final = 2  # then a repeated request is answered from the database
 RETRY_EVERY_S: Final = 30  # each round reads the ledger a few times for each pending payment
 MAX_ATTEMPTS: Final = 8  # one is repeated only if another process has changed the row
 _REVIEW: Final = "Check it at Stripe. Then credit the amount that you keep, or cancel it."
@@ -162,12 +163,12 @@ class TopUps:
         if len(account) != len(NO_ACCOUNT) or account in {NO_ACCOUNT, self._float}:
             raise InvalidArgument(f"Invalid account: {account.hex()}. Expected a customer's.")
         values = source, payment_id, account, amount
+        wanted, replaces = Credit(*values, created_at_ns=0, note=note), True
         if source == refunds.STRIPE_SOURCE and not is_automatic:
             note = await asyncio.to_thread(self._review, payment_id, note)
-        is_new = await asyncio.to_thread(
-            self._payments.record, *values, note, is_reviewed=not is_automatic
-        )
-        wanted = Credit(*values, created_at_ns=0)
+        elif intent := refunds.intent_of(wanted):  # after a refund, only the seller sets the amount
+            replaces = not await asyncio.to_thread(refunds.has_any, self._database, intent)
+        is_new = await asyncio.to_thread(self._payments.record, *values, note, replaces=replaces)
         try:
             return replace(await self._complete(wanted, rechecks=not is_new), is_new=is_new)
         except (CreditPending, CreditFailed) as error:
@@ -187,14 +188,18 @@ class TopUps:
                 return f"{note[: MAX_NOTE_CHARACTERS - len(intent) - 1]} {intent}"
         return note
 
-    async def refund(self, intent: str, amount: int, *, is_full: bool) -> list[Credit]:
-        """Records that Stripe has refunded `amount` of a PaymentIntent in all, and cancels or holds
+    async def refund(
+        self, intent: str, refunded: int, disputed: int, *, is_full: bool
+    ) -> list[Credit]:
+        """Records how much of a PaymentIntent is refunded or disputed, and cancels or holds
         its payment, now or when that arrives. Returns the payments that are recorded for it.
 
         Raises:
             CreditPending: A transfer may still be committed. If it is not, the refund applies.
         """
-        await asyncio.to_thread(refunds.record, self._database, intent, amount, is_full=is_full)
+        await asyncio.to_thread(
+            refunds.record, self._database, intent, refunded, disputed, is_full=is_full
+        )
         for credit in await asyncio.to_thread(self._payments.with_note_ending, intent):
             await self._apply_objection(credit)
         found = await asyncio.to_thread(self._payments.with_note_ending, intent)
@@ -400,8 +405,7 @@ class TopUps:
         try:
             async with asyncio.timeout(CREDIT_TIMEOUT_S):
                 if rechecks:
-                    with suppress(TallystickError):  # then the database is the best evidence
-                        await self._history.catch_up()
+                    await self._history.recheck(RECHECK_TIMEOUT_S)
                 for _ in range(MAX_ATTEMPTS):
                     credit, envelope = await asyncio.to_thread(self._recorded, wanted)
                     if credit.sequence:
