@@ -200,7 +200,7 @@ SOLE_CALLER_S: Final = 60.0
 BULK_BYTES: Final = 2 << 10
 BULK_STEP_S: Final = 0.002
 # The bodies of all refused requests are discarded at this rate, which takes little processor time.
-DISCARDED_BYTES_PER_S: Final = 64 << 20
+DISCARDED_BYTES_PER_S: Final = 32 << 20
 # A request or response of this size always gets its memory. `max_calls` bounds their sum.
 SMALL_BUFFER_BYTES: Final = 64 << 10
 # Streams are parsed in slices of this size, so that other calls can run in between.
