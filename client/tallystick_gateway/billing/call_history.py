@@ -4,15 +4,15 @@ A call is a CAPTURE. Its RESERVE, which comes earlier, has the API key's tag and
 search from newer records to older ones finds both.
 
 Searches share the event loop and the nodes with paid calls. They therefore read small pages at a
-limited rate, one search for each account at a time. A repeated search reads only what is new.
+limited rate, one search for each account at a time. A repeated search reads only what is new,
+and one that is too long for a request continues when the request is retried.
 """
 
 import asyncio
 import time
-from collections.abc import AsyncGenerator, Hashable, Iterable, Iterator
-from contextlib import aclosing, suppress
+from collections.abc import Hashable, Iterable, Iterator
 from dataclasses import dataclass, field
-from typing import Final
+from typing import Final, TypeVar
 from weakref import WeakValueDictionary
 
 from tallystick import (
@@ -25,6 +25,7 @@ from tallystick import (
     Kind,
     NameId,
     Outcome,
+    RecordPage,
     Reserve,
     Signer,
 )
@@ -33,9 +34,13 @@ from tallystick_gateway import limits, refusals
 from tallystick_gateway.billing.payer import Payee, Payer
 from tallystick_ledger.records import Extend
 
+_T = TypeVar("_T")
 _KINDS: Final = (Kind.RESERVE, Kind.EXTEND, Kind.CAPTURE)
 _HOLD: Final = slice(8, 24)  # in an EXTEND or a CAPTURE
 _MAX_PAUSE_S: Final = 1.0  # a slower page has waited for a node, and not worked
+_MAX_PAGES: Final = 100  # of one search in one request
+_MAX_SUSPENDED: Final = 8  # searches, of up to 8 MB each
+_SUSPENDED_LIFE_S: Final = 60.0  # so that a retry does not get an old list
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,6 +76,42 @@ class _Found:
     reached_ns: int = 0
 
 
+@dataclass(slots=True)
+class _Search:
+    """Collects captures back to `oldest_ns`, and then reads on until it has found their holds.
+
+    `waiting` has the records of each hold whose RESERVE is still missing.
+    """
+
+    cached: _Found
+    found: _Found = field(default_factory=_Found)
+    waiting: dict[bytes, list[HistoryRecord]] = field(default_factory=dict)
+    is_collecting: bool = True
+    oldest_ns: int = 0
+    record_count: int = 0
+    page_token: bytes = b""
+    expires_at: float = 0.0
+
+    def add(self, entry: HistoryRecord, payer: Payer, view: View, size: int) -> bool:
+        """Adds the next older record, and returns whether the search is complete."""
+        found, waiting, hold = self.found, self.waiting, entry.made or entry.data[_HOLD]
+        found.newest, self.record_count = found.newest or entry, self.record_count + 1
+        if self.is_collecting and entry == self.cached.newest:  # so no restore has lost it
+            found.calls += self.cached.calls
+            found.reached_ns, self.is_collecting = self.cached.reached_ns, False
+        elif self.is_collecting:
+            self.oldest_ns = entry.timestamp_ns
+        if hold in waiting or (self.is_collecting and _is_charge(entry)):
+            waiting.setdefault(hold, []).append(entry)
+        if entry.made in waiting:
+            calls = _calls_of_hold(payer, view, waiting.pop(hold)[::-1])
+            found.calls += [each for each in calls if each.timestamp_ns >= self.oldest_ns]
+        is_full = len(found.calls) >= size or self.record_count >= limits.MAX_SEARCHED_RECORDS
+        if self.is_collecting and is_full:
+            found.reached_ns, self.is_collecting = self.oldest_ns, False
+        return not (self.is_collecting or waiting)
+
+
 def views(payer: Payer, payees: Iterable[Payee]) -> list[View]:
     """Returns the payer's own account, or under mandates the accounts of its providers."""
     if payer.signer is not None:
@@ -85,6 +126,7 @@ class CallHistory:
         self._client = client
         self._locks = WeakValueDictionary[AccountId, asyncio.Lock]()
         self._cache: dict[Hashable, _Found] = {}
+        self._suspended: dict[Hashable, _Search] = {}
         self._next_page_at = 0.0
 
     async def read(
@@ -94,7 +136,7 @@ class CallHistory:
         which to continue (0 at the end). A page can be short, because its search is bounded.
 
         Raises:
-            ApiError: The account's earlier searches took too long.
+            ApiError: This search, or the account's earlier ones, took too long.
         """
         lock = self._locks.setdefault(payer.account, asyncio.Lock())
         try:
@@ -110,58 +152,47 @@ class CallHistory:
 
     async def _search(self, payer: Payer, view: View, before_ns: int, size: int) -> _Found:
         key = payer.account, payer.tag, view.account, before_ns, size
-        found, cached, searched = _Found(), self._cache.pop(key, _Found()), 0
-        is_collecting, oldest_ns = True, 0  # afterwards, it only looks for the holds in `waiting`
-        waiting: dict[bytes, list[HistoryRecord]] = {}  # for their RESERVE, by hold
-        async with aclosing(self._entries(view, before_ns)) as entries:
-            async for entry in entries:
-                found.newest, searched = found.newest or entry, searched + 1
-                if is_collecting and entry == cached.newest:  # so no restore has lost it
-                    found.calls += cached.calls
-                    found.reached_ns, is_collecting = cached.reached_ns, False
-                    oldest_ns = entry.timestamp_ns + 1
-                elif is_collecting:
-                    oldest_ns = entry.timestamp_ns
-                hold = entry.made or entry.data[_HOLD]
-                if hold in waiting or (is_collecting and _is_charge(entry)):
-                    waiting.setdefault(hold, []).append(entry)
-                if entry.made in waiting:
-                    calls = _calls_of_hold(payer, view, waiting.pop(hold)[::-1])
-                    found.calls += [each for each in calls if each.timestamp_ns >= oldest_ns]
-                is_full = len(found.calls) >= size or searched >= limits.MAX_SEARCHED_RECORDS
-                if is_collecting and is_full:
-                    found.reached_ns, is_collecting = oldest_ns, False
-                if not (is_collecting or waiting):
-                    break
-        self._cache[key] = _Found(found.newest, *_merge([found], size))
-        if len(self._cache) > limits.MAX_CACHED_SEARCHES:
-            del self._cache[next(iter(self._cache))]
-        return found
+        search = self._suspended.pop(key, None)
+        if search is None or search.expires_at < time.monotonic():
+            search = _Search(self._cache.pop(key, _Found()))
+        for _ in range(_MAX_PAGES):
+            try:
+                page = await self._page(view, before_ns, search.page_token)
+            except AccessDenied:
+                if view.counterparty is None:
+                    raise
+                return _Found()  # the provider has left
+            if any(search.add(x, payer, view, size) for x in page.records) or not page.page_token:
+                found = _Found(search.found.newest, *_merge([search.found], size))
+                _remember(self._cache, key, found, limits.MAX_CACHED_SEARCHES)
+                return found
+            search.page_token = page.page_token
+        if sum(map(len, search.waiting.values())) <= 2 * limits.MAX_SEARCHED_RECORDS:
+            search.expires_at = time.monotonic() + _SUSPENDED_LIFE_S
+            _remember(self._suspended, key, search, _MAX_SUSPENDED)
+        raise refusals.rate_limited("The search for your calls is unfinished. Retry to continue.")
 
-    async def _entries(self, view: View, before_ns: int) -> AsyncGenerator[HistoryRecord, None]:
-        wanted = HistoryFilter(_KINDS, Outcome.EXECUTED, None, view.counterparty, 0, before_ns)
-        token = b""
-        with suppress(*((AccessDenied,) if view.counterparty else ())):  # the provider has left
-            while True:
-                started_at = max(time.monotonic(), self._next_page_at)
-                self._next_page_at = started_at + 1 / limits.HISTORY_PAGES_PER_S
-                await asyncio.sleep(started_at - time.monotonic())
-                page = await self._client.history.page(
-                    view.account,
-                    wanted=wanted,
-                    page_size=limits.HISTORY_PAGE_RECORDS,
-                    page_token=token,
-                    with_conts=True,
-                    signer=view.signer,
-                )
-                try:
-                    for entry in page.records:
-                        yield entry
-                finally:  # also after a search's last page, or many short ones would not pause
-                    spent_s = time.monotonic() - started_at
-                    await asyncio.sleep(min(spent_s / limits.HISTORY_SHARE - spent_s, _MAX_PAUSE_S))
-                if not (token := page.page_token):
-                    return
+    async def _page(self, view: View, before_ns: int, token: bytes) -> RecordPage:
+        started_at = max(time.monotonic(), self._next_page_at)
+        self._next_page_at = started_at + 1 / limits.HISTORY_PAGES_PER_S
+        await asyncio.sleep(started_at - time.monotonic())
+        page = await self._client.history.page(
+            view.account,
+            wanted=HistoryFilter(_KINDS, Outcome.EXECUTED, None, view.counterparty, 0, before_ns),
+            page_size=limits.HISTORY_PAGE_RECORDS,
+            page_token=token,
+            with_conts=True,
+            signer=view.signer,
+        )
+        spent_s = time.monotonic() - started_at
+        await asyncio.sleep(min(spent_s / limits.HISTORY_SHARE - spent_s, _MAX_PAUSE_S))
+        return page
+
+
+def _remember(cache: dict[Hashable, _T], key: Hashable, value: _T, max_count: int) -> None:
+    cache[key] = value
+    if len(cache) > max_count:
+        del cache[next(iter(cache))]
 
 
 def _merge(results: list[_Found], size: int) -> tuple[list[Call], int]:
@@ -172,8 +203,8 @@ def _merge(results: list[_Found], size: int) -> tuple[list[Call], int]:
 
 
 def _is_charge(entry: HistoryRecord) -> bool:
-    """A repeated CAPTURE has no effects."""
-    return entry.kind is Kind.CAPTURE and bool(entry.effects)
+    """A repeated CAPTURE has no effects, and one without usage is not a call."""
+    return entry.kind is Kind.CAPTURE and bool(entry.effects and entry.conts)
 
 
 def _calls_of_hold(payer: Payer, view: View, entries: list[HistoryRecord]) -> Iterator[Call]:

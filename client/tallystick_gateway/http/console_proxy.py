@@ -39,7 +39,7 @@ def is_for_console(scope: Scope) -> bool:
 
 
 class ConsoleProxy:
-    def __init__(self, socket_path: str, settings: Console | None = None) -> None:
+    def __init__(self, socket_path: str, settings: Console | None) -> None:
         settings = settings or Console()
         self._home = f"{urlsplit(settings.url or '').path}{CONSOLE_PATH}/"
         self._proxies = settings.trusted_proxies

@@ -18,11 +18,8 @@ PATHS: Final = re.compile("/v1/(balance|calls|calls/([0-9]{1,19})/receipt)")
 _NS_PER_S: Final = 1_000_000_000
 
 
-async def handle(
-    service: Service, exchange: Exchange, payer: Payer, history: CallHistory | None = None
-) -> None:
+async def handle(service: Service, exchange: Exchange, payer: Payer, history: CallHistory) -> None:
     """Answers a request whose path matches `PATHS`."""
-    history = history or CallHistory(service.holds.client)
     responder, parts = exchange.responder, exchange.scope["path"].split("/")
     responder.headers["cache-control"] = "no-store"
     try:
