@@ -67,11 +67,6 @@ class CallReader:
         found = next(self._history(HistoryFilter(since_ns=at_ns, until_ns=at_ns + 1)), None)
         return found if found and found.sequence == self.charge.sequence else None
 
-    @property
-    def _other(self) -> AccountId:
-        charge = self.charge
-        return AccountId(charge.provider if self.account == charge.customer else charge.customer)
-
     def details(self) -> Details:
         charge, entry, dispute = self.charge, self.entry, self.dispute() or self._pruned_dispute()
         record = entry and entry.record
@@ -100,7 +95,8 @@ class CallReader:
         span_ns = charge.timestamp_ns, charge.timestamp_ns + CORRECTION_WINDOW_NS + 1
         if time.time_ns() < span_ns[1]:
             return None
-        wanted = HistoryFilter(_DISPUTES, Outcome.EXECUTED, None, self._other, *span_ns)
+        # No counterparty: an answer that refunds only a grant is not in the customer's history.
+        wanted = HistoryFilter(_DISPUTES, Outcome.EXECUTED, None, None, *span_ns)
         for entry in islice(self._history(wanted), limits.MAX_SEARCHED_RECORDS):
             record = entry.record
             if isinstance(record, DisputeAnswer) and record.cited == charge.sequence:
@@ -150,8 +146,9 @@ class CallReader:
         without it, newest first.
         """
         charge = self.charge
+        other = charge.provider if self.account == charge.customer else charge.customer
         wanted = HistoryFilter(
-            (Kind.RESERVE,), Outcome.EXECUTED, None, self._other, since_ns, charge.timestamp_ns
+            (Kind.RESERVE,), Outcome.EXECUTED, None, AccountId(other), since_ns, charge.timestamp_ns
         )
         entries = self._history(wanted, oldest_first=bool(since_ns))
         for entry in islice(entries, limits.MAX_SEARCHED_RECORDS):

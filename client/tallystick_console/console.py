@@ -154,7 +154,7 @@ class Console:
                 (found[-1].timestamp_ns, found[0].timestamp_ns + 1),
                 found[-1].sequence,
             )
-            holds = {x.sequence: x.origin.hex() for x in projection.usages(account, *span_ns)}
+            holds = {int(x.sequence): x.origin.hex() for x in projection.usages(account, *span_ns)}
             calls = [
                 LostCall(
                     each.timestamp_ns,

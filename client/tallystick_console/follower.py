@@ -38,7 +38,6 @@ from tallystick.statements.reports import EntryKind, Selection
 from tallystick.statements.sqlite_projection import Followed, Projection, ProjectionDamaged
 from tallystick_console import limits
 from tallystick_gateway.errors import log_bug
-from tallystick_ledger.governance.restore import Restoration
 
 _LOG: Final = logging.getLogger("tallystick.console")
 _T = TypeVar("_T")
@@ -179,13 +178,18 @@ class Follower:
         state = self.read(lambda projection: projection.followed(account))
         if state is None or self._problems.get(account):
             return True
-        kinds = tuple(kind for each in selection.kinds for kind in _KINDS.get(each, ()))
         span_ns = max(state.resume_ns, selection.from_ns), selection.to_ns
-        signer = self.signers()[account]
-        for customer in [AccountId(each) for each in selection.customers or ()] or [None]:
-            wanted = HistoryFilter(kinds, Outcome.EXECUTED, None, customer, *span_ns)
-            page = self._client.history.page(account, wanted=wanted, page_size=1, signer=signer)
-            if page.records or page.page_token:
+        signer, customers = self.signers()[account], [*selection.customers or ()]
+        customer = AccountId(customers[0]) if len(customers) == 1 else None
+        for kind in _KINDS.keys() & selection.kinds:
+            # A refund that goes only to a grant is not in its customer's history.
+            other = customer if kind is EntryKind.CHARGE else None
+            wanted = HistoryFilter(_KINDS[kind], Outcome.EXECUTED, None, other, *span_ns)
+            page = self._client.history.page(account, wanted=wanted, signer=signer)
+            if page.page_token or (page.records and other == customer):
+                return True
+            effects = (effect for each in page.records for effect in each.effects)
+            if any(each.credit_account == customer or any(each.grant) for each in effects):
                 return True
         return False
 
@@ -231,12 +235,9 @@ class Follower:
         restore = blocking_restore_since(self._client, self._epochs.get(account, 0))
         if restore is None or self._client.genesis is None:
             return
-        for note in self._client.proofs.restorations():
-            decision, state = Restoration.parse(note.text), sync.projection.followed(account)
-            if state is None or state.resume_ns > decision.time_ns:
-                continue  # it has been read since
-            if sync.projection.last_sequence(account, state.resume_ns) > decision.last_sequence:
-                sync.rewind(state, sync.projection.time_after(account, decision.last_sequence))
+        state = sync.projection.followed(account)
+        if state and (from_ns := sync.discarded_from_ns(state)) < state.resume_ns:
+            sync.rewind(state, from_ns)
         self._epochs[account] = restore.epoch
 
     def _step(self, account: AccountId | None, steps: Iterator[None]) -> bool:

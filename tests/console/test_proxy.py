@@ -93,7 +93,8 @@ def test_links_forms_cookies_and_the_webhook_work_under_a_path(proxied):
     assert '/console/prices" aria-current' in ann.page("/prices")
     origin = {"origin": url.removesuffix("/Team/ai")}
     assert ann.http.post("/logout", headers=origin).headers["location"] == "/Team/ai/console/login"
-    now, event = int(time.time()), '{"id": "evt_1", "type": "ping", "data": {"object": {}}}'
+    event = '{"id": "evt_1", "type": "ping", "livemode": true, "data": {"object": {}}}'
+    now = int(time.time())
     signature = hmac.digest(b"whsec_test", f"{now}.{event}".encode(), "sha256").hex()
     signed = {"stripe-signature": f"t={now},v1={signature}"}
     assert ann.http.post("/stripe", content=event, headers=signed).status_code == 200

@@ -24,6 +24,7 @@ from tallystick_console import call_details
 from tallystick_console.follower import FILE_NAME, Agreement, Follower
 from tallystick_gateway import limits
 from tallystick_gateway.billing.call_history import CallHistory, views
+from tallystick_gateway.errors import ApiError
 
 pytestmark = [pytest.mark.patient, pytest.mark.thorough]
 
@@ -87,7 +88,7 @@ def test_all_readers_agree_after_an_overrun_a_grant_and_a_refund(shop, tmp_path,
     assert {x["sequence"]: int(x["paid"]) for x in calls if x["refunded"] == "10"} == costs
 
 
-def test_simultaneous_lists_search_once_and_later_ones_read_only_new_records(shop, monkeypatch):
+def test_repeated_and_retried_lists_do_not_search_the_same_records_again(shop, monkeypatch):
     monkeypatch.setattr(limits, "HISTORY_PAGE_RECORDS", 2)
     rare = shop.customer("rare")
     busy = shop.keys.make_child(shop.keys.get("rare"), "busy")
@@ -100,15 +101,19 @@ def test_simultaneous_lists_search_once_and_later_ones_read_only_new_records(sho
 
     history = CallHistory(SimpleNamespace(history=SimpleNamespace(page=page)))
 
-    async def read(count):
+    async def read(count, size=20):
         pages.clear()
-        reads = (history.read(payer, views(payer, ()), 0, 20) for _ in range(count))
+        reads = (history.read(payer, views(payer, ()), 0, size) for _ in range(count))
         found = await asyncio.gather(*reads)
         return {tuple(each.sequence for each in calls) for calls, _ in found}, len(pages)
 
     assert shop.run(read(5)) == ({(numbers[0],)}, 4 + 4)
     newer = shop.call(rare, provider="lab-a")
     assert shop.run(read(1)) == ({(newer, numbers[0])}, 2)
+    monkeypatch.setattr("tallystick_gateway.billing.call_history._MAX_PAGES", 3)
+    with pytest.raises(ApiError, match="Retry to continue"):
+        shop.run(read(1, size=10))
+    assert shop.run(read(1, size=10)) == ({(newer, numbers[0])}, 5 - 3)
 
 
 def test_a_flood_of_transfers_delays_only_the_charges_behind_it(shop, tmp_path, monkeypatch):

@@ -4,7 +4,8 @@ Timestamps are unique and increase with sequence numbers, so the unapplied entri
 after the last applied timestamp. Nodes find them by index, without a scan.
 
 Each page starts with the last applied entry. If the ledger no longer has that entry, a restore has
-lost it. So no page is ever applied on top of lost entries, whenever the restore happens.
+lost it. So no page is ever applied on top of lost entries, whenever the restore happens. One
+node's word is not enough: only what a restore decision of the operators discards is removed.
 """
 
 import logging
@@ -13,16 +14,20 @@ from dataclasses import dataclass
 from typing import Final
 
 from tallystick.client import Client
-from tallystick.errors import InvalidArgument
+from tallystick.errors import InvalidArgument, ProtocolError
 from tallystick.keys.keyfile import Signer
 from tallystick.limits import DEFAULT_PAGE_RECORDS, MAX_PAGE_RECORDS
 from tallystick.reading.history import HistoryFilter, HistoryRecord
+from tallystick.statements._restores import Restore, blocking_restore_since
 from tallystick.statements.sqlite_projection import Followed, Projection
 from tallystick.statements.statement import Columns
+from tallystick_ledger.governance.restore import Restoration
 from tallystick_ledger.ids import AccountId
 from tallystick_ledger.state_rows import AccountRow
 
 _LOG: Final = logging.getLogger("tallystick")
+# How far a lost record's timestamp can be after the decision, which has an operator's clock.
+_DECISION_SKEW_NS: Final = 3_600 * 10**9
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,6 +72,18 @@ class Sync:
         for account in accounts:
             projection.note_check(account, log_time_ns, agrees=account not in differing)
         return log_time_ns, differing
+
+    def discarded_from_ns(self, state: Followed, skew_ns: int = 0) -> int:
+        """Returns the time from which the restores that were decided after an account's last entry
+        discard its entries, or `resume_ns` if there are none.
+        """
+        if self.client.genesis is None:
+            restores = [*filter(None, [blocking_restore_since(self.client, 0)])]
+        else:
+            decisions = (Restoration.parse(x.text) for x in self.client.proofs.restorations())
+            restores = [Restore(each.time_ns, each.last_sequence) for each in decisions]
+        kept = [each.last_sequence for each in restores if each.epoch + skew_ns >= state.resume_ns]
+        return self.projection.time_after(state.account, min(kept)) if kept else state.resume_ns
 
     def rewind(self, state: Followed, from_ns: int) -> None:
         if self.before_rewind is not None:
@@ -116,10 +133,17 @@ class Sync:
 
     def _first_lost_ns(self, state: Followed) -> int:
         self._rows([state.account])  # a key that may not read the account sees no history either
-        wanted = HistoryFilter(until_ns=state.resume_ns)
+        earliest_ns = self.discarded_from_ns(state, _DECISION_SKEW_NS)
+        if earliest_ns >= state.resume_ns:
+            raise ProtocolError(
+                f"A node's history of account {state.account.hex()} lacks a cached record, and no "
+                "restore decision discards it.",
+                advice="Check the nodes with `tallystick audit`, or rebuild the cache.",
+            )
+        wanted = HistoryFilter(since_ns=earliest_ns, until_ns=state.resume_ns)
         entries = self.client.history(state.account, wanted=wanted, signer=self.signer)
         kept = (each for each in entries if {*self._matches(state.account, each)} == {True})
-        return next((each.timestamp_ns + 1 for each in kept), 0)
+        return next((each.timestamp_ns + 1 for each in kept), earliest_ns)
 
     def _matches(self, account: AccountId, entry: HistoryRecord) -> list[bool]:
         """Returns, for each posting with an entry's timestamp, whether it came from that entry."""

@@ -153,7 +153,7 @@ def test_without_pyarrow_the_extra_is_named(
         return real(name, *arguments)
 
     monkeypatch.setattr(builtins, "__import__", without)
-    with pytest.raises(ConfigurationError, match=r"tallystick\[export\]"):
+    with pytest.raises(ConfigurationError, match="Parquet needs pyarrow"):
         table.write_parquet(tmp_path, [exported(POSTING)])
 
 

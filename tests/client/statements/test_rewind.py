@@ -8,10 +8,11 @@ import pytest
 from tests.client.statements.histories import random_ledger
 from tests.client.statements.test_projection import BLOCKS, project
 
-from tallystick.errors import ConnectionFailed, InvalidArgument
+from tallystick.errors import ConnectionFailed, InvalidArgument, ProtocolError
 from tallystick.reading.history import RecordPage
 from tallystick.statements.projection_sync import catch_up
 from tallystick.statements.sqlite_projection import Projection
+from tallystick_ledger.governance.restore import Restoration
 
 
 def content(projection):
@@ -44,12 +45,19 @@ def test_a_rewound_projection_equals_one_that_never_had_the_entries(seed):
 class Node:
     """A client that serves one account's history, in pages of the given lengths."""
 
-    def __init__(self, row, entries, lengths):
+    def __init__(self, row, entries, lengths, decisions=()):
+        texts = [Restoration("origin", 1, bytes(32), *each).encode() for each in decisions]
+        self.proofs = SimpleNamespace(restorations=lambda: [SimpleNamespace(text=x) for x in texts])
+        self.genesis = object()
         self.entries, self.lengths, self.history = entries, lengths, self
         self.accounts = SimpleNamespace(get_many=lambda *_, **__: [row])
 
     def __call__(self, _, wanted, **__):
-        return (each for each in self.entries[::-1] if each.timestamp_ns < wanted.until_ns)
+        return (
+            each
+            for each in self.entries[::-1]
+            if wanted.since_ns <= each.timestamp_ns < wanted.until_ns
+        )
 
     def page(self, _, wanted, page_token, page_size, **__):
         found = [each for each in self.entries if each.timestamp_ns >= wanted.since_ns]
@@ -74,8 +82,11 @@ def test_a_restore_is_noticed_after_the_ledger_has_reused_the_numbers(busiest, d
         replace(x, timestamp_ns=x.timestamp_ns + delay_ns, sequence=x.sequence + 1)
         for x in entries[half:]
     ]
+    decisions = [(entries[half - 1].sequence, entries[-1].timestamp_ns)]
     for history in (entries[:3], entries, entries, restored, restored):
-        catch_up(Node(row, history, lambda _: rng.randrange(4)), projection, [row.account])
+        catch_up(
+            Node(row, history, lambda _: rng.randrange(4), decisions), projection, [row.account]
+        )
     assert caplog.text.count("was restored") == 1
     corrected = content(projection)
     projection.forget(row.account)
@@ -90,6 +101,17 @@ def test_a_key_that_cannot_read_the_account_removes_nothing(busiest):
     with pytest.raises(InvalidArgument, match="not visible"):
         catch_up(Node(None, [], int), projection, [row.account])
     assert projection.rows() == before
+
+
+def test_a_node_that_omits_history_cannot_remove_what_no_decision_discards(busiest):
+    projection, row, entries = busiest
+    catch_up(Node(row, entries, int), projection, [row.account])
+    before, last = content(projection), entries[-1]
+    old, lossless = (1, last.timestamp_ns - 7_200 * 10**9), (last.sequence, last.timestamp_ns)
+    for decisions in ([], [old], [old, lossless]):
+        with pytest.raises(ProtocolError, match="no restore decision"):
+            catch_up(Node(row, [], int, decisions), projection, [row.account])
+        assert content(projection) == before
 
 
 def test_each_attempt_makes_progress_if_large_pages_time_out(busiest):
