@@ -179,7 +179,7 @@ class Follower:
         if state is None or self._problems.get(account):
             return True
         span_ns = max(state.resume_ns, selection.from_ns), selection.to_ns
-        signer, customers = self.signers()[account], [*selection.customers or ()]
+        signer, customers = self.signers()[account], list(selection.customers or ())
         customer = AccountId(customers[0]) if len(customers) == 1 else None
         for kind in _KINDS.keys() & selection.kinds:
             # A refund that goes only to a grant is not in its customer's history.
