@@ -152,9 +152,12 @@ async def _of_float(service: Service, top_up: TopUp) -> Found:
 
 
 async def _key(service: Service, key: Signer, reader: Signer, name: str) -> Expiry:
-    with suppress(AccessDenied):
-        if row := (await service.holds.client.rows.get(KeyRow, [key.public_key], signer=reader))[0]:
-            return expiries.of_key(row, name)
+    read = partial(service.holds.client.rows.get, KeyRow, [key.public_key])
+    for _ in range(2):
+        with suppress(AccessDenied):
+            if row := (await read(signer=reader))[0]:
+                return expiries.of_key(row, name)
+        await read()  # a skewed clock denies the gateway's own key too, which raises
     return Expiry(f"The key {name}", f"Its owner runs `tallystick key renew {name}`.", _ENDED_NS)
 
 
