@@ -17,6 +17,7 @@ TallystickError
 ├── PaymentRefused           an x402 payment does not pay for the call
 └── ApiError                 what a client gets instead of a response
     └── UpstreamError        the model server refused or failed the call
+        └── MemoryBusy       other calls hold the memory that its response needs
 """
 
 import logging
@@ -41,11 +42,13 @@ __all__ = [
     "FloatExhausted",
     "FundsBusy",
     "JournalFull",
+    "MemoryBusy",
     "NameTaken",
     "NotFound",
     "PaymentRefused",
     "Throttled",
     "UpstreamError",
+    "drop_frames",
     "invalid_request",
     "log_bug",
     "log_failure",
@@ -216,12 +219,32 @@ class UpstreamError(ApiError):
         return self.status in {400, 413, 422} and not may_differ
 
 
+class MemoryBusy(UpstreamError):  # noqa: N818 - as above
+    """A response does not fit into memory now. `is_callers` if no other provider's would."""
+
+    def __init__(self, *, is_callers: bool) -> None:
+        message = "The gateway has too little memory for this response. Retry in a moment."
+        super().__init__(429, "gateway_overloaded", message, headers={"Retry-After": "1"})
+        self.is_callers = is_callers
+
+
 def invalid_request(param: str | None, message: str, code: str = "invalid_value") -> ApiError:
     return ApiError(400, code, message, param=param)
 
 
 def malformed_response() -> UpstreamError:
     return UpstreamError(502, "bad_upstream", "The model server's response is malformed.")
+
+
+def drop_frames(error: BaseException | None) -> None:
+    """Removes the tracebacks of an error and its causes.
+
+    Their frames refer to the request and the response. If the error is cached or part of a cycle,
+    these would stay in memory after their budget was released.
+    """
+    while error is not None:
+        error.__traceback__ = error.__context__ = None
+        error = error.__cause__
 
 
 def log_failure(error: ApiError, subject: str) -> None:

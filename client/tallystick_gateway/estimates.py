@@ -45,7 +45,7 @@ _COUNTED_FIELDS: Final = (
 def new_tracker(request: Request, prompt_estimate: int | None = None) -> UsageTracker:
     return UsageTracker(
         prompt_estimate=prompt_estimate or request.prompt_estimate(),
-        prompt_bound=request.prompt_bound() + limits.MAX_FILE_TOKENS * bool(request.prompt.files),
+        prompt_bound=request.prompt_bound() + request.max_file_tokens // 2,  # it is doubled
         output_bound=request.output_bound,
         choices=request.choices,
         prompts=request.prompts,
@@ -81,7 +81,7 @@ class Estimator:
         self._request = request
         self._tokenizer = tokenizer
         self._upstreams = upstreams
-        self._counted: list[int | None] = []  # the result of `_prompt`, once there is one
+        self._counted: int | None = None
 
     async def used(self, tracker: UsageTracker, *, may_probe: bool = True) -> Used:
         """Returns a call's total usage, estimating any missing counts. `may_probe` allows a
@@ -89,16 +89,17 @@ class Estimator:
         """
         if tracker.is_exact:
             return tracker.used()
-        prompt = None if tracker.prompt else await self._prompt(may_probe=may_probe)
+        prompt = None if tracker.prompt else await self.prompt(may_probe=may_probe)
         return tracker.used(prompt, await self.output(tracker))
 
     async def prompt_only(self, tracker: UsageTracker) -> Used:
         """Returns the usage of a call whose client disconnected before any output."""
-        return tracker.prompt_only(None if tracker.prompt else await self._prompt(may_probe=True))
+        return tracker.prompt_only(None if tracker.prompt else await self.prompt(may_probe=True))
 
-    async def _prompt(self, *, may_probe: bool) -> int | None:
-        self._counted = self._counted or [await self._count_prompt(may_probe=may_probe)]
-        return self._counted[0]
+    async def prompt(self, *, may_probe: bool) -> int | None:
+        """Returns the prompt's token count, or None if only the fixed rates are left."""
+        self._counted = self._counted or await self._count_prompt(may_probe=may_probe)
+        return self._counted
 
     async def _count_prompt(self, *, may_probe: bool) -> int | None:
         request, prompt = self._request, self._request.prompt
@@ -141,7 +142,7 @@ class Estimator:
 
     async def _prompt_by_text(self) -> int | None:
         request = self._request
-        if request.size_bytes > limits.MAX_ENCODED_BYTES:
+        if request.size_bytes > limits.MAX_ENCODED_BYTES or request.prompt.files:
             return None
         labels = request.prompt.labels if self._has_long_labels else ()
         texts = [text for text in (*request.prompt.texts, *labels, request.extras_json) if text]

@@ -79,7 +79,8 @@ class RateLimit:
 class ParseBudget:
     """Delays a party whose requests or responses take more than its share of the event loop's time.
 
-    The share shrinks with the number of parties that are waiting, which bounds their total.
+    The share shrinks with the number of parties that are waiting, which bounds their total. It is a
+    share of elapsed time, because a worker on a busy machine gets only a part of a processor.
     """
 
     def __init__(self) -> None:
@@ -112,17 +113,21 @@ class ParseBudget:
 
     @contextmanager
     def spend(self, caller: str) -> Iterator[None]:
-        """Deducts the CPU time of the `with` body from the caller's parsing budget."""
-        started = time.thread_time()
+        """Deducts the time of the `with` body from the caller's budget."""
+        started = time.perf_counter()
         try:
             yield
         finally:
-            self.charge(caller, time.thread_time() - started)
+            self.charge(caller, time.perf_counter() - started)
 
-    def charge(self, caller: str, cpu_s: float) -> None:
+    async def run(self, caller: str, work: Coroutine[Any, Any, _T]) -> _T:
+        """Runs a coroutine, and deducts the time for which it occupies the event loop."""
+        return await _timed(work, lambda busy_s, _: self.charge(caller, busy_s))
+
+    def charge(self, caller: str, busy_s: float) -> None:
         earliest = time.monotonic() - limits.PARSE_BURST_S
         parties = len(self._queues) + (caller not in self._queues)
-        cost_s = cpu_s / min(limits.PARSE_SHARE, limits.TOTAL_PARSE_SHARE / parties)
+        cost_s = busy_s / min(limits.PARSE_SHARE, limits.TOTAL_PARSE_SHARE / parties)
         self._ready_at[caller] = max(self._ready_at.get(caller, 0.0), earliest) + cost_s
 
 
@@ -136,9 +141,15 @@ class Share:
         self, memory: MemoryBudget, parsing: ParseBudget, caller: str, provider: str = ""
     ) -> None:
         self.memory = memory
-        self.weights = {f"responses to {caller}": 1} | ({f"from {provider}": 2} if provider else {})
+        self.callers_weight = {f"responses to {caller}": 1}
+        self.weights = self.callers_weight | ({f"from {provider}": 2} if provider else {})
         self._parsing = parsing
         self._is_bulk = self._was_slow = False
+        self._bytes_since_output = 0
+
+    def note_output(self) -> None:
+        """Keeps small reads exempt from the budget, because they bring tokens that are paid."""
+        self._bytes_since_output = 0
 
     async def run(self, work: Coroutine[Any, Any, _T]) -> _T:
         """Runs a coroutine, and charges those of its steps that are slow or follow a large read."""
@@ -146,36 +157,38 @@ class Share:
 
     async def wait(self, size_bytes: int) -> None:
         """Waits until so many bytes may be processed."""
-        if size_bytes >= limits.BULK_BYTES or self._was_slow:
+        self._bytes_since_output += size_bytes
+        is_padding = self._bytes_since_output > limits.STREAM_SLICE_BYTES
+        if size_bytes >= limits.BULK_BYTES or is_padding or self._was_slow:
             await asyncio.sleep(0)  # ends the step, so that it is charged
             await self._parsing.wait(*self.weights)
             self._is_bulk, self._was_slow = True, False
 
-    def _charge(self, cpu_s: float) -> None:
+    def _charge(self, busy_s: float, cpu_s: float) -> None:
         is_slow = cpu_s > limits.BULK_STEP_S
         if is_slow or self._is_bulk:
             self._is_bulk, self._was_slow = False, is_slow
             if self._parsing.has_sole_caller:
-                cpu_s *= limits.PARSE_SHARE / limits.SOLE_CALLER_SHARE
+                busy_s *= limits.PARSE_SHARE / limits.SOLE_CALLER_SHARE
             for party, weight in self.weights.items():
-                self._parsing.charge(party, cpu_s / weight)
+                self._parsing.charge(party, busy_s / weight)
 
 
 @types.coroutine
 def _timed(
-    work: Coroutine[Any, Any, _T], on_step: Callable[[float], None]
+    work: Coroutine[Any, Any, _T], on_step: Callable[[float, float], None]
 ) -> Generator[Any, None, _T]:
-    """Awaits a coroutine, and reports the CPU time of each step between two suspensions."""
+    """Awaits a coroutine, and reports the elapsed time and the CPU time of each of its steps."""
     thrown: BaseException | None = None
     while True:
-        started = time.thread_time()
+        started, cpu_started = time.perf_counter(), time.thread_time()
         try:
             awaited = work.send(None) if thrown is None else work.throw(thrown)
         except StopIteration as end:
             return cast("_T", end.value)
         finally:
             thrown = None
-            on_step(time.thread_time() - started)
+            on_step(time.perf_counter() - started, time.thread_time() - cpu_started)
         try:
             yield awaited
         except BaseException as error:  # noqa: BLE001 - passed on, as `await` does

@@ -327,6 +327,8 @@ class Budgets(CustomLogger):  # type: ignore[misc]  # LiteLLM is not there when 
             raise request_allowlist.unsupported("extra_body", "Send its fields at the top level.")
         # LiteLLM calls its own deployments, so the providers that joined a hub must not be paid.
         plan = service.plan(CHAT, dict(given), {}, caller, is_own_only=True)
+        if plan.request.prompt.files and plan.request.is_stream:  # if cancelled, it has no count
+            raise request_allowlist.unsupported("stream", "Send PDFs without it.")
         paid = await service.open(plan)
         request = paid.request
         for name in (*(given.keys() - _LITELLM_FIELDS), *_FORBIDDEN_FIELDS):

@@ -54,17 +54,23 @@ class Allocation:
     def __init__(self, budget: MemoryBudget, weights: Mapping[str, int]) -> None:
         self._budget = budget
         self._weights = weights
-        self._size_bytes = 0
+        self.size_bytes = 0
 
     def resize(self, size_bytes: int) -> bool:
         """Changes the size if the budget allows, and returns whether it does."""
-        more = size_bytes - self._size_bytes
+        more = size_bytes - self.size_bytes
         is_limited = more > 0 and size_bytes > limits.SMALL_BUFFER_BYTES
         if is_limited and not self._budget.allows(self._weights, more):
             return False
         self._budget.add(self._weights, more)
-        self._size_bytes = size_bytes
+        self.size_bytes = size_bytes
         return True
+
+    def transfer(self, weights: Mapping[str, int]) -> None:
+        """Counts the memory against other parties from now on."""
+        self._budget.add(self._weights, -self.size_bytes)
+        self._budget.add(weights, self.size_bytes)
+        self._weights = weights
 
     def close(self) -> None:
         self.resize(0)

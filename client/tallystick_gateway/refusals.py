@@ -34,10 +34,14 @@ from tallystick_gateway.errors import (
 )
 
 SPEND_KEY_REVOKED: Final = "The SPEND key that signs this API key's payments was revoked."
-_RENEW: Final = "Renew it with `tallystick mandate renew`, or give the provider a new one."
+_RENEW: Final = "Renew it with `tallystick mandate renew`."
+_ENDED: Final = (
+    "This API key's mandate has expired or was cancelled. Give a new one, and ask the seller to "
+    "attach it."
+)
 _EXPIRED: Final = {
-    "MANDATE_ENDED": f"This API key's mandate has expired or was cancelled. {_RENEW}",
-    "MANDATE_NOT_FOUND": "This API key's mandate has expired or was cancelled. Give a new one.",
+    "MANDATE_ENDED": _ENDED,
+    "MANDATE_NOT_FOUND": _ENDED,
     "MANDATE_EXCEEDED": f"This API key's mandate does not cover this call. {_RENEW}",
     "KEY_EXPIRED": "The key that signs this API key's payments has expired. Ask the seller.",
     "ZONE_HORIZON": "The time zone table of your spending limit has expired. An operator renews "

@@ -30,7 +30,13 @@ from tallystick_gateway.billing.holds import PAYMENT_IN_USE, Hold, Holds
 from tallystick_gateway.billing.no_hold import NoHold
 from tallystick_gateway.billing.payer import Allowance, Payee, Payer, read_allowance
 from tallystick_gateway.billing.pricing import Pricing
-from tallystick_gateway.errors import ApiError, ConfigurationError, FundsBusy, PaymentRefused
+from tallystick_gateway.errors import (
+    ApiError,
+    ConfigurationError,
+    FundsBusy,
+    PaymentRefused,
+    drop_frames,
+)
 from tallystick_gateway.estimates import Estimator, new_tracker, size_prompt
 from tallystick_gateway.fairness import LoopMonitor, ParseBudget, Share
 from tallystick_gateway.json_codec import Json
@@ -180,6 +186,7 @@ class Service:
                 return await self._open_best(plan)
         except TallystickError as error:
             refusal = error if isinstance(error, ApiError) else self._refusal(error, plan.caller)
+            drop_frames(error)
             if refusal.status == 402:
                 refusal = PaymentRequired(refusal, await self._offers(plan))
             raise refusal from None
@@ -258,6 +265,7 @@ class Service:
             try:
                 return await self._open_next(plan)
             except TallystickError as error:
+                drop_frames(error)
                 errors.append(error)
                 if plan.caller.payer is None or not _may_differ_by_provider(error):
                     break
@@ -273,6 +281,8 @@ class Service:
         plan.first = plan.first or (plan.upstream, bound, request.output_bound)
         hold = await self._hold(plan, bound)
         request.id, plan.attempts = hold.id.hex(), plan.attempts + 1
+        if request.prompt.files and plan.upstream.provider.payee.is_own:
+            request.max_file_tokens = request.route.context_length or limits.MAX_FILE_TOKENS
         estimator = Estimator(request, tokenizer, self.upstreams)
         tracker = new_tracker(request, estimate)
         return PaidCall(request, hold, tracker, estimator, self.metrics, bound)
@@ -339,6 +349,7 @@ class Service:
             try:
                 return await self.mandates.reserve(payer, payee, pricing, amount)
             except TallystickError as error:
+                drop_frames(error)
                 _raise_unless_shortage(error, payer, pricing)
                 if payee.is_own and _is_free(request, pricing):
                     return NoHold()

@@ -10,6 +10,7 @@ discount. So the response is read on after a disconnect, until one of these hold
 
 import time
 from copy import deepcopy
+from math import inf
 
 from tallystick import Meter, TallystickError, Usage
 from tallystick_gateway import limits
@@ -25,18 +26,25 @@ class StoppedCall:
         self._tracker = call.tracker
         self._delivered = deepcopy(call.tracker) if has_delivered else None
         self._drained_at = time.monotonic() + (limits.DRAIN_S if has_delivered else 0)
-        self._discount = self._discount_on(call.tracker.prompt_tokens)
-        self._is_prompt_counted = False
+        self._is_prompt_counted = self._has_only_drained = False
+        self._max_discount = self._discount_on(call.request.prompt_bound())
+        self._discount: float = self._discount_on(call.tracker.prompt_tokens)
 
     @property
-    def has_discount_at_stake(self) -> bool:
-        return self._discount_on(self._call.request.prompt_bound()) > 0
+    def needs_usage(self) -> bool:
+        return self._max_discount > 0 or self._has_uncounted_pdf
+
+    @property
+    def _has_uncounted_pdf(self) -> bool:
+        return self._call.request.prompt.files > 0 and self._tracker.prompt is None
 
     @property
     def timeout_s(self) -> float:
         """How long to read on at most."""
         cost_per_s = self._cost(Usage({Meter.OUTPUT: limits.SLOW_TOKENS_PER_S}))
-        needed_s = limits.MIN_USAGE_WAIT_S + self._discount / max(1, cost_per_s)
+        discount = self._max_discount if self._call.request.prompt.images else self._discount
+        needed_s = limits.MIN_USAGE_WAIT_S + discount / max(1, cost_per_s)
+        needed_s = inf if self._has_uncounted_pdf else needed_s
         return min(needed_s, limits.MAX_USAGE_WAIT_S, self._call.request.route.answer_timeout_s)
 
     @property
@@ -46,8 +54,8 @@ class StoppedCall:
 
     @property
     def has_unpaid_output(self) -> bool:
-        """Whether the model has gone on since the disconnect, or may have done so in silence."""
-        return self._further_tokens > 0 or not self.drain_s
+        """Whether reading on has let the model generate more, perhaps in silence."""
+        return not self._has_only_drained and (self._further_tokens > 0 or not self.drain_s)
 
     @property
     def _further_tokens(self) -> int:
@@ -60,10 +68,14 @@ class StoppedCall:
         # With the prompt, because its length can select the price.
         prompt = Usage({Meter.INPUT: self._tracker.prompt_tokens})
         cost = self._cost(prompt + Usage({Meter.OUTPUT: self._further_tokens})) - self._cost(prompt)
-        if cost > self._discount and not self._is_prompt_counted:  # the fixed rate can be too low
-            counted = await self._call.estimator.prompt_only(self._tracker)
-            self._discount = self._discount_on(counted.usage.input_length)
+        if cost > self._discount and not (self._is_prompt_counted or self._tracker.prompt):
+            # The fixed rate can be too low.
+            if counted := await self._call.estimator.prompt(may_probe=True):
+                self._discount = self._discount_on(counted)
+            elif self._has_uncounted_pdf:  # no fixed rate fits it
+                self._discount = inf
             self._is_prompt_counted = True
+        self._has_only_drained |= cost > self._discount and self.drain_s > 0
         return cost > self._discount
 
     async def used(self, *, is_complete: bool) -> Used:

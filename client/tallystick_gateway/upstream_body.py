@@ -10,7 +10,7 @@ import aiohttp
 
 from tallystick_gateway import limits
 from tallystick_gateway.apis.sse import EventParser
-from tallystick_gateway.errors import UpstreamError
+from tallystick_gateway.errors import MemoryBusy, UpstreamError
 from tallystick_gateway.fairness import Share
 from tallystick_gateway.json_codec import Json, parse_response
 from tallystick_gateway.memory import Allocation, size_of, size_when_parsed
@@ -34,6 +34,10 @@ class UpstreamBody:
         self.response.close()  # if its end has arrived, the connection returns to the pool
         self._allocation.close()
         self._parser = EventParser()
+
+    def release_provider(self) -> None:
+        """Frees the provider's budget, which a slow client must not use up."""
+        self._allocation.transfer(self._share.callers_weight)
 
     async def read(self) -> bytes:
         """Returns the next slice of a stream, which is empty at its end."""
@@ -78,8 +82,8 @@ class UpstreamBody:
             return
         if size > self._share.memory.max_bytes_each:
             raise _too_large(self._share.memory.max_bytes_each)
-        message = "The gateway has too little memory for this response. Retry in a moment."
-        raise UpstreamError(429, "gateway_overloaded", message, headers={"Retry-After": "1"})
+        more = size - self._allocation.size_bytes
+        raise MemoryBusy(is_callers=not self._share.memory.allows(self._share.callers_weight, more))
 
 
 def _too_large(max_bytes: int) -> UpstreamError:

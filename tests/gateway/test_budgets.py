@@ -1,6 +1,7 @@
 """No API key and no provider can take a worker's memory or processor time."""
 
 import asyncio
+import gc
 import json
 import time
 from contextlib import ExitStack, closing
@@ -14,6 +15,7 @@ from tests.gateway.test_routing import chat, hub, served_by  # noqa: F401 - a fi
 
 from tallystick_gateway import ApiKeys, Gateway, limits, service
 from tallystick_gateway.apis.chunk_assembly import Assembly
+from tallystick_gateway.apis.request_allowlist import Builder
 from tallystick_gateway.errors import UpstreamError
 from tallystick_gateway.fairness import ParseBudget, Share
 from tallystick_gateway.memory import Allocation, MemoryBudget, size_of, size_when_parsed
@@ -113,6 +115,16 @@ async def test_a_stream_may_be_longer_than_the_budget(place):
         assert (await place.chat(gateway, stream=True)).text.endswith("[DONE]\n\n")
 
 
+@pytest.mark.parametrize(("party", "status"), [("responses to ann", 429), ("from lab-a", 200)])
+async def test_only_a_providers_full_budget_causes_a_fallback(place, hub, memory, party, status):  # noqa: F811
+    hub.labs["lab-a"].model.words = ("x" * 100_000,)
+    async with Gateway(place.settings(max_abandoned=1)) as gateway:
+        memory.add([party], 5 * MB)
+        assert (await place.chat(gateway)).status == status
+        memory.add([party], -5 * MB)
+        assert (await place.chat(gateway, provider="lab-b")).status == status  # if abandoned
+
+
 async def test_a_response_counts_until_its_client_has_read_it(place):
     place.model.raw = b'{"data": ["%s"], "usage": {"total_tokens": 1}}' % (b"x" * 30 * MB)
     body = json.dumps(MODEL | {"input": "a"}).encode()
@@ -124,6 +136,26 @@ async def test_a_response_counts_until_its_client_has_read_it(place):
             assert (await place.post(gateway, "embeddings", body)).status == 429
 
 
+async def test_a_request_is_freed_without_the_cycle_collector(place, hub):  # noqa: F811
+    def count_requests():
+        return sum(type(each) is Builder for each in gc.get_objects())
+
+    unfunded, _ = await hub.customer("bob", 0)
+    hub.labs["lab-a"].model.status = 500
+    async with Gateway(place.settings()) as gateway:
+        gc.disable()
+        try:
+            before = count_requests()
+            assert (await chat(place, gateway, unfunded)).status == 402
+            assert (await place.chat(gateway, n=0)).status == 400
+            assert (await place.chat(gateway, provider="lab-a")).status == 502
+            assert (await place.chat(gateway, stream=True)).status == 200
+            await place.post(gateway, "balance", None)  # lets the last call's tasks end
+            assert count_requests() == before
+        finally:
+            gc.enable()
+
+
 def test_a_chunk_with_thousands_of_tool_calls_is_refused():
     calls = [{"index": index} for index in range(2_000)]
     with pytest.raises(UpstreamError):
@@ -132,13 +164,25 @@ def test_a_chunk_with_thousands_of_tool_calls_is_refused():
 
 async def test_an_expensive_response_delays_only_large_reads_of_its_parties(monkeypatch):
     budgets = MemoryBudget(MB), ParseBudget()
-    monkeypatch.setattr(time, "thread_time", count(step=100).__next__)
+    for clock in ("thread_time", "perf_counter"):
+        monkeypatch.setattr(time, clock, count(step=100).__next__)
     await Share(*budgets, "eve", "lab-a").run(asyncio.sleep(0))
+    monkeypatch.undo()
     same_key, same_provider, neither = (
         asyncio.create_task(Share(*budgets, *parties).wait(limits.BULK_BYTES))
         for parties in (("eve", "lab-b"), ("ann", "lab-a"), ("bob", "lab-b"))
     )
     await neither
-    await Share(*budgets, "eve", "lab-a").wait(300)
+
+    async def read(has_output):
+        share = Share(*budgets, "eve", "lab-a")
+        for _ in range(100):
+            await share.wait(300)
+            if has_output:
+                share.note_output()
+
+    padding, tokens = (asyncio.create_task(read(x)) for x in (False, True))
+    await tokens
+    assert padding.cancel()
     assert same_key.cancel()
     assert same_provider.cancel()

@@ -47,6 +47,14 @@ async def test_a_pdf_is_forwarded_and_charged_even_far_beyond_its_hold(place):
     assert place.earned == 3 * (600_000 * INPUT + 5 * OUTPUT)
 
 
+async def test_a_pdf_does_not_let_a_joined_provider_report_any_count(place, hub):  # noqa: F811
+    lab = await hub.join("lab-c", (1, 1), {"image_tokens": 9})
+    lab.model.prompt_tokens = 600_000
+    messages = [{"role": "user", "content": [{"type": "file", "file": FILE}]}]
+    async with Gateway(settings(place)) as gateway:
+        assert (await place.chat(gateway, messages=messages)).json["usage"]["prompt_tokens"] < 99
+
+
 @pytest.mark.parametrize(
     ("route", "file"),
     [

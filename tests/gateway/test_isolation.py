@@ -80,7 +80,7 @@ async def test_callers_without_a_key_get_smaller_limits(place):
 
 async def test_expensive_requests_delay_only_their_sender(monkeypatch):
     budget, clock = ParseBudget(), iter([0, 100])
-    monkeypatch.setattr(time, "thread_time", lambda: next(clock))
+    monkeypatch.setattr(time, "perf_counter", lambda: next(clock, 100))
     with budget.spend("eve"):
         pass
     eve, ann = (asyncio.create_task(budget.wait(name)) for name in ("eve", "ann"))

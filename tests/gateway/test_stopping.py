@@ -26,11 +26,12 @@ def stop(place, monkeypatch):
     monkeypatch.setattr(limits, "DRAIN_S", 0)
 
     async def run(gateway, path=CHAT, *, model=place.model, stream=True, meanwhile=None, **script):
+        content = script.pop("content", None)
         usual = {"mode": "vllm", "prompt_tokens": PROMPT, "cached_tokens": CACHED, "tokens": 100}
         vars(model).update(usual | {"stops_at": 3, "asked": []} | script)
         model.goes_on.clear()
         left.clear()
-        text = "1 " * PROMPT  # the fixed rate counts less than half of these tokens
+        text = content or "1 " * PROMPT  # the fixed rate counts less than half of these tokens
         field = {"responses": "input", "completions": "prompt"}.get(path)
         body = {field: text} if field else {"messages": [{"role": "user", "content": text}]}
         accounts = place.market.cluster.ledger.state.accounts
@@ -91,6 +92,21 @@ async def test_stopping_before_the_last_word_does_not_save_hidden_reasoning(
     script = {"mode": "openai", "cached_tokens": 0, "reasoning": 50, "tokens": 4, "stops_at": 53}
     async with Gateway(place.settings(ROUTE)) as gateway:
         assert await stop(gateway, **script) == ESTIMATE + 50 * OUTPUT
+
+
+async def test_stopping_a_short_prompt_does_not_count_as_abandoned(place, stop, monkeypatch):
+    monkeypatch.setattr(limits, "DRAIN_S", 60)
+    async with Gateway(place.settings(ROUTE, max_abandoned=1)) as gateway:
+        await stop(gateway, content="Hi", prompt_tokens=9, cached_tokens=0, pause_s=0.001)
+        assert (await place.chat(gateway)).status == 200
+
+
+async def test_a_pdf_that_cannot_be_counted_is_read_until_its_usage(place, stop, monkeypatch):
+    monkeypatch.setattr(limits, "MIN_USAGE_WAIT_S", 0)
+    route = ROUTE | {"prices": PRICES, "image_tokens": 9, "probe_usage": False}
+    pdf = [{"type": "file", "file": {"file_data": "JVBERi0x"}}]
+    async with Gateway(place.settings(route)) as gateway:
+        assert await stop(gateway, content=pdf, pause_s=0.001) == ESTIMATE
 
 
 @pytest.mark.parametrize(("choice", "cost"), [({}, ESTIMATE), ({"wait_for_usage": True}, WHOLE)])

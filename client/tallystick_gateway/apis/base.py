@@ -131,6 +131,7 @@ class Request:
         headers: Headers to forward.
         asked_cap: The cap that the client set, even if the route allows less; 0 for none.
         id: The hold's id in hexadecimal, once there is one. It is sent upstream as the request id.
+        max_file_tokens: By how much PDFs may raise the server's count beyond the usual bound.
         share: The budgets for its responses.
     """
 
@@ -151,6 +152,7 @@ class Request:
     headers: dict[str, str] = field(default_factory=dict)
     asked_cap: int = 0
     id: str = ""
+    max_file_tokens: int = 0
     share: Share | None = None
 
     @property

@@ -29,7 +29,7 @@ from tallystick_gateway.apis.request_allowlist import (
 from tallystick_gateway.apis.sse import DONE, named_event
 from tallystick_gateway.apis.upstream_errors import CONTEXT_LENGTH, upstream_error
 from tallystick_gateway.billing.usage_tracker import UsageTracker
-from tallystick_gateway.errors import ApiError, UpstreamError, malformed_response
+from tallystick_gateway.errors import ApiError, MemoryBusy, UpstreamError, malformed_response
 from tallystick_gateway.json_codec import Json, as_object
 from tallystick_gateway.settings import Route
 
@@ -372,8 +372,8 @@ def _assembled(block: Json, deltas: Json, parse: Callable[[bytes], Json]) -> Jso
     if block.get("type") == "tool_use":
         try:
             block["input"] = parse(str(block.pop("partial_json", "")).encode(errors="replace"))
-        except UpstreamError as error:
-            if error.code == "gateway_overloaded":
-                raise
-            block.setdefault("input", {})  # there are no arguments, or the cap has cut them off
+        except MemoryBusy:
+            raise
+        except UpstreamError:  # there are no arguments, or the cap has cut them off
+            block.setdefault("input", {})
     return block

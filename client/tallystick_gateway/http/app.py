@@ -24,6 +24,7 @@ from tallystick_gateway.errors import (
     ApiError,
     DatabaseUnavailable,
     UpstreamError,
+    drop_frames,
     log_bug,
     log_failure,
 )
@@ -208,7 +209,7 @@ class Application:
         size = settings.max_body_bytes
         if caller.payer is None:
             size, limit = min(size, settings.max_x402_body_bytes), _X402_JSON_LIMITS
-        body = await exchange.body(size, memory=memory)
+        body = await self._parsing.run(caller.family, exchange.body(size, memory=memory))
         await self._parsing.wait(caller.family)
         caller = await self._authenticate(exchange.headers)  # the key may have changed meanwhile
         with self._parsing.spend(caller.family):
@@ -342,6 +343,7 @@ class Application:
 
 async def _send_error(exchange: Exchange, error: ApiError) -> None:
     """Sends an error in the format of the API that was called."""
+    drop_frames(error)
     log_failure(error, exchange.scope["path"])
     is_anthropic = exchange.scope["path"].startswith("/v1/messages")
     api = MESSAGES if is_anthropic or "anthropic-version" in exchange.headers else CHAT

@@ -34,7 +34,9 @@ from tallystick_gateway.billing.holds import Charge
 from tallystick_gateway.errors import (
     ApiError,
     JournalFull,
+    MemoryBusy,
     UpstreamError,
+    drop_frames,
     log_bug,
     log_failure,
     malformed_response,
@@ -106,13 +108,13 @@ class Relay:
             self._drain(is_useful=self._has_delivered)
 
     def _read_on(self) -> bool:
-        """Starts to wait for the usage if a cache discount depends on it, and returns whether."""
+        """Starts to wait for the usage if the charge depends on it, and returns whether."""
         is_running = self._deadline is not None and self._attempt.was_sent and not self._is_cut
         is_unknown = self._request.api.generates and not self._tracker.knows_cache_hit
         if not (is_running and is_unknown and self._upstream.waits_for_usage):
             return False
         stopped = StoppedCall(self._call, has_delivered=self._has_delivered)
-        if not stopped.has_discount_at_stake:
+        if not stopped.needs_usage:
             return False
         self._stopped = stopped
         self._stop_reading(stopped.timeout_s)
@@ -153,6 +155,9 @@ class Relay:
         try:
             await self._read()
             self._judge_upstream()
+            if isinstance(self._error, MemoryBusy) and self._error.is_callers:
+                self._commit()  # or more servers would work unpaid
+                self._count_abandoned()
             if self._body is not None and not self._reader.is_done:
                 self._body.response.close()
             used = await self._usage()
@@ -239,11 +244,12 @@ class Relay:
         except RecursionError:
             self._error, self._reader.is_complete = malformed_response(), False
         except ApiError as error:
-            error.__traceback__ = error.__context__ = None  # these refer to the response's data
+            drop_frames(error)
             if self._body is not None:
                 _LOG.warning("%s failed: %s", self._request.route.upstream, error.code)
             self._error, self._reader.is_complete = error, False
         except NETWORK_ERRORS as error:  # includes TimeoutError
+            drop_frames(error)
             if self._deadline is None or not self._deadline.expired():
                 self._error = self._network_error(error)
         finally:
@@ -271,7 +277,10 @@ class Relay:
         size = 0
         while data:
             if events := body.split(data, lambda: [reader.retained(), self._preamble]):
+                chunks = self._tracker.chunks
                 await self._read_events(events, reader.read_event)
+                if self._tracker.chunks != chunks and self._request.share is not None:
+                    self._request.share.note_output()
             size = 0 if self._has_delivered else size + len(data)
             if size > limits.MAX_RESPONSE_BYTES or self._tracker.is_runaway:
                 raise malformed_response()
@@ -365,6 +374,8 @@ class Relay:
         if self._has_left:
             return
         self._commit()
+        if self._body is not None:
+            self._body.release_provider()
         reader, responder, error = self._reader, self._responder, self._error
         summary = self._summary(used, charge)
         if error is not None:

@@ -19,7 +19,7 @@ from tallystick_gateway import limits, refusals
 from tallystick_gateway.api_keys import ApiKey
 from tallystick_gateway.apis.base import Api, Request, generated_text
 from tallystick_gateway.billing.payer import Payer
-from tallystick_gateway.errors import ApiError
+from tallystick_gateway.errors import ApiError, drop_frames
 from tallystick_gateway.json_codec import Json, objects_in
 from tallystick_gateway.routing.catalog import Catalog, Upstream
 from tallystick_gateway.routing.preferences import FIELD, read_preferences
@@ -201,6 +201,7 @@ class Plan:
                 try:
                     self.request, self.upstream = self._parse(upstream), upstream
                 except ApiError as error:
+                    drop_frames(error)
                     errors[rules] = error
                 else:
                     rest = self.candidates[index:]
