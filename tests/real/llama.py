@@ -14,7 +14,6 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import NamedTuple, TypeVar
 
-import httpx
 import pytest
 
 _T = TypeVar("_T")
@@ -93,11 +92,9 @@ class LlamaServer:
             for task, is_child in _LAUNCH.findall(text)
         ]
 
-    def running_output(self) -> int:
-        """Returns how many tokens the running tasks have generated."""
-        slots = httpx.get(self.url.removesuffix("/v1") + "/slots", trust_env=False, timeout=60)
-        busy = [slot for slot in slots.json() if slot["is_processing"]]
-        return sum(slot["next_token"][0]["n_decoded"] for slot in busy)
+    def has_new_task(self) -> bool:
+        """Whether a task has started since the last `take_tasks`."""
+        return bool(_LAUNCH.search(self.log.read_text(errors="replace"), self._offset))
 
 
 @contextmanager

@@ -38,11 +38,12 @@ class Shop:
 
 @contextmanager
 def open_shop(home: Path, **upstreams: str) -> Iterator[Shop]:
-    """Sells each upstream under its keyword, with default settings."""
+    """Sells each upstream under its keyword, with default settings. Only `long` cancels at once."""
     routes = {}
     for name, upstream in upstreams.items():
         prices = PRICES if _CAPS[name] else {"input": PRICES["input"]}
         terms = {"max_output": _CAPS[name], "prices": prices}
+        terms |= {"wait_for_usage": False} if name == "long" else {}
         routes[name] = Route.model_validate({"upstream": upstream} | terms)
     with processes.ledger(home, 1):
         seller = Signer(processes.SHOP, processes.whose(home, "shop"))
@@ -51,6 +52,8 @@ def open_shop(home: Path, **upstreams: str) -> Iterator[Shop]:
             directory = home / "gateway"
             settings = {"unit": "USD", "routes": routes, "profile": home, "listen": "127.0.0.1:0"}
             open_gateway(client, directory, owner=seller, **settings)
+            file = directory / "gateway.toml"
+            file.write_text(f"max_abandoned = 100\n{file.read_text()}")
             api_key = issue_api_key(client, directory, "acme", "acme.usd", owner=buyer)
             with processes.gateway(home) as (_, url):
                 yield Shop(url, api_key, customer)

@@ -78,11 +78,9 @@ def test_two_prompts_in_one_completions_request(shop, llama, stream):
     buy(shop, llama, COMPLETIONS, body, task_count=2)
 
 
-@streamed_or_not
-@pytest.mark.parametrize("api", APIS)
-def test_a_cancelled_call_costs_at_most_its_prompt_and_what_was_generated(shop, llama, api, stream):
-    text = f"Task for {api}, {stream}: write a long essay on the history of Rome.\n\nRome was"
-    content = json.dumps(calls.text_request(api, text, 1_000, stream=stream, model="long")).encode()
+def stop(shop, llama, api, body, event_count):
+    """Disconnects after so many events with output, or for 0 once the model has started."""
+    content = json.dumps(body).encode()
     url = urlsplit(shop.url)
     head = (
         f"POST {url.path}/{api} HTTP/1.1\r\nHost: {url.netloc}\r\n"
@@ -91,20 +89,45 @@ def test_a_cancelled_call_costs_at_most_its_prompt_and_what_was_generated(shop, 
     )
     with socket.create_connection((url.hostname, url.port), timeout=60) as connection:
         connection.sendall(head.encode() + content)
-        if stream:
+        if event_count:
             with connection.makefile(encoding="utf-8") as lines:
                 events = map(calls.parse_event, lines)
                 deltas = (event for event in events if find(event, "delta", "text"))
-                assert len(list(islice(deltas, 5))) == 5
+                assert len(list(islice(deltas, event_count))) == event_count
         else:
-            wait_for(lambda: 3 <= llama.running_output() < 100, "the first tokens")
+            wait_for(llama.has_new_task, "the model to start")
+
+
+@pytest.mark.parametrize("api", APIS)
+def test_a_cached_call_that_is_stopped_at_any_point_costs_no_more_than_the_whole(shop, llama, api):
+    text = "We count sheep. " * 40 + COUNTING
+    buy(shop, llama, api, calls.text_request(api, text, 1))
+    _, whole = buy(shop, llama, api, calls.text_request(api, text, 16))
+    assert cost_nano(Usage(whole.prompt)) > 2 * cost_nano(whole)  # the discount matters
+    for stream, event_count in ((False, 0), (True, 0), (True, 1), (True, 8), (True, 15)):
+        stop(shop, llama, api, calls.text_request(api, text, 16, stream=stream), event_count)
+        assert 0 < shop.take_charge() <= cost_nano(whole), (stream, event_count)
+        llama.take_tasks()
+
+
+@streamed_or_not
+@pytest.mark.parametrize("api", APIS)
+def test_a_cancelled_call_costs_at_most_its_prompt_and_what_was_generated(shop, llama, api, stream):
+    text = f"Task for {api}, {stream}: write a long essay on the history of Rome.\n\nRome was"
+    stop(
+        shop,
+        llama,
+        api,
+        calls.text_request(api, text, 1_000, stream=stream, model="long"),
+        5 * stream,
+    )
     charge = shop.take_charge()
     cancelled = llama.take_tasks()[0]  # later ones are the gateway's, to count the prompt
     assert cancelled.output is None, "The server was not stopped."
 
     calls.post(llama.url, api, calls.text_request(api, text, 1))
     prompt = total_usage(llama.take_tasks()).prompt
-    generated = cancelled.context + 1 - prompt
+    generated = max(0, cancelled.context + 1 - prompt)
     assert 0 < charge <= cost_nano(Usage(prompt, 0, generated)), (prompt, generated)
 
 
