@@ -115,8 +115,9 @@ async def test_a_stream_may_be_longer_than_the_budget(place):
         assert (await place.chat(gateway, stream=True)).text.endswith("[DONE]\n\n")
 
 
-@pytest.mark.parametrize(("party", "status"), [("responses to ann", 429), ("from lab-a", 200)])
+@pytest.mark.parametrize(("party", "status"), [("responses to {}", 429), ("from lab-a", 200)])
 async def test_only_a_providers_full_budget_causes_a_fallback(place, hub, memory, party, status):  # noqa: F811
+    party = party.format(ApiKeys(place.directory).get("ann").family)
     hub.labs["lab-a"].model.words = ("x" * 100_000,)
     async with Gateway(place.settings(max_abandoned=1)) as gateway:
         memory.add([party], 5 * MB)

@@ -81,7 +81,8 @@ async def test_reading_on_occupies_a_slot_and_has_a_deadline(place, stop, monkey
 
     async with Gateway(place.settings(ROUTE, max_calls_each=1)) as gateway:
         await stop(gateway, meanwhile=call_again)
-        monkeypatch.setattr(limits, "MAX_USAGE_WAIT_S", 0.01)
+    monkeypatch.setattr(limits, "MAX_USAGE_WAIT_S", 0.01)
+    async with Gateway(place.settings(ROUTE)) as gateway:
         assert await stop(gateway, meanwhile=lambda: until(lambda: not place.held)) == ESTIMATE
 
 
