@@ -63,8 +63,10 @@ def no_match(field: str, what: str) -> ApiError:
     return ApiError(400, "no_matching_provider", message, param=field)
 
 
-def no_provider() -> ApiError:
+def no_provider(*, is_suspended: bool = False) -> ApiError:
     message = "No provider sells this model at the moment."
+    if is_suspended:
+        message += " Its provider owes commission, and must renew its mandate or add funds."
     return ApiError(503, "no_provider", message, headers={"Retry-After": "10"})
 
 

@@ -188,9 +188,10 @@ class Plan:
         if not (found := [each for each in found if caller.has_price_at(each)]):
             message = "This API key's discount cannot apply, because a rate card prices this model."
             raise refusals.forbidden("discount_not_applicable", f"{message} Ask the seller.")
-        if not (found := [each for each in found if each.provider.is_selling]):
-            raise refusals.no_provider()
-        return found
+        if not (selling := [each for each in found if each.provider.is_selling]):
+            members = [each.provider.member for each in found]
+            raise refusals.no_provider(is_suspended=any(x.is_suspended for x in members if x))
+        return selling
 
     def _parse_first(self) -> None:
         """Parses the request for the first candidate that accepts it, and drops those before."""
