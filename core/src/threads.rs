@@ -51,7 +51,7 @@ mod tests {
     use super::run_tasks;
 
     #[test]
-    fn results_come_in_order_whatever_the_threads() {
+    fn results_keep_order_for_any_thread_count() {
         for threads in [0, 1, 2, 7] {
             for count in [0, 1, 5, 100] {
                 let squares: Vec<usize> = (0..count).map(|i| i * i).collect();
@@ -62,7 +62,7 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "task 3")]
-    fn a_panic_is_passed_on() {
+    fn task_panic_propagates_to_caller() {
         run_tasks(8, 2, |index| assert!(index != 3, "task {index}"));
     }
 }

@@ -191,7 +191,7 @@ mod tests {
     use super::Code;
 
     #[test]
-    fn numbers_ascend_and_round_trip() {
+    fn code_values_ascend_and_round_trip() {
         assert!(Code::ALL.windows(2).all(|pair| pair[0] < pair[1]));
         for &code in Code::ALL {
             assert_eq!(Code::from_u16(code.value()), Some(code));
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_are_below_64() {
+    fn refusal_codes_are_below_64() {
         assert!(!Code::Ok.is_refusal());
         assert!(Code::Unavailable.is_refusal());
         assert!(!Code::Duplicate.is_refusal());

@@ -105,13 +105,13 @@ fn merge(runs: &[Vec<Page>], base: u64) -> Vec<Page> {
 
 proptest! {
     #[test]
-    fn what_is_packed_can_be_read(steps in steps(40, 3_000)) {
+    fn packed_chunk_round_trips(steps in steps(40, 3_000)) {
         let (chunk, expected) = chunk(FIRST, &steps);
         prop_assert_eq!(read(&pack(&chunk)), expected);
     }
 
     #[test]
-    fn a_merged_run_is_that_of_one_chunk(
+    fn merged_run_equals_packing_one_chunk(
         steps in prop::collection::vec(steps(30, 800), 1..6),
     ) {
         let (mut first, mut runs, mut all) = (FIRST, Vec::new(), Postings::new());
@@ -133,7 +133,7 @@ proptest! {
     }
 
     #[test]
-    fn searches_find_what_a_scan_finds(
+    fn search_matches_linear_scan(
         steps in steps(5, 2_000),
         account in 0..6_u32,
         (low, width) in (0..40_u64, 0..200_000_u64),
@@ -169,7 +169,7 @@ proptest! {
     }
 
     #[test]
-    fn no_bytes_make_a_page_panic(mut bytes in prop::collection::vec(any::<u8>(), 0..400)) {
+    fn random_page_bytes_never_panic(mut bytes in prop::collection::vec(any::<u8>(), 0..400)) {
         let mut search = Search::new([7; 16], (0, u64::MAX), true, 10, Accept::all());
         let _ = search.page(&bytes);
         // Repeat with a valid header, so that the entry bodies are parsed.
@@ -186,7 +186,7 @@ proptest! {
 }
 
 #[test]
-fn an_account_of_many_records_goes_on_over_pages() {
+fn large_account_history_spans_pages() {
     let steps: Vec<(Slot, u32, u8)> = (0..100_000)
         .map(|number| (u32::from(number % 10 == 0), 1, 4))
         .collect();
@@ -202,7 +202,7 @@ fn an_account_of_many_records_goes_on_over_pages() {
 }
 
 #[test]
-fn a_listed_posting_is_found_and_no_other() {
+fn search_returns_only_listed_postings() {
     let steps: Vec<(Slot, u32, u8)> = (0..1_000).map(|_| (3, 1, 4)).collect();
     let (chunk, _) = chunk(FIRST, &steps);
     let accept = Accept {
@@ -217,7 +217,7 @@ fn a_listed_posting_is_found_and_no_other() {
 }
 
 #[test]
-fn a_range_is_narrowed_never_widened() {
+fn search_range_can_only_narrow() {
     let mut search = Search::new([1; 16], (10, 20), false, 5, Accept::all());
     search.narrow(5, 18);
     assert_eq!((search.low(), search.high()), (10, 18));
@@ -228,7 +228,7 @@ fn a_range_is_narrowed_never_widened() {
 }
 
 #[test]
-fn broken_pages_are_told_apart() {
+fn corrupt_pages_give_specific_errors() {
     let (chunk, _) = chunk(FIRST, &[(1, 0, 4), (1, 1, 4)]);
     let page = pack(&chunk).remove(0).bytes;
     let error = |bytes: &[u8]| {

@@ -95,7 +95,7 @@ fn reason(engine: &mut RaftEngine, sender: u64, message: Message) -> &'static st
 }
 
 #[test]
-fn a_learner_does_not_campaign_even_if_told_to() {
+fn learner_ignores_campaign_request() {
     let mut learner = RaftEngine::new(setup(4)).unwrap();
     learner.campaign();
     (0..50).for_each(|_| learner.tick());
@@ -104,7 +104,7 @@ fn a_learner_does_not_campaign_even_if_told_to() {
 }
 
 #[test]
-fn an_overwritten_write_that_comes_back_counts_only_when_it_is_back_on_disk() {
+fn rewritten_entry_counts_only_after_latest_write_persists() {
     let mut engine = RaftEngine::new(setup(1)).unwrap();
     engine
         .step(2, append(2, 1, (0, 0), vec![entry(1, 1)], 1))
@@ -137,7 +137,7 @@ fn an_overwritten_write_that_comes_back_counts_only_when_it_is_back_on_disk() {
 }
 
 #[test]
-fn a_vote_that_nobody_asked_for_elects_nobody() {
+fn unsolicited_vote_is_rejected() {
     let mut engine = RaftEngine::new(setup(1)).unwrap();
     engine.campaign();
     persist_all(&mut engine);
@@ -155,7 +155,7 @@ fn a_vote_that_nobody_asked_for_elects_nobody() {
 }
 
 #[test]
-fn frames_that_would_stop_the_core_are_refused() {
+fn frames_that_would_panic_raft_are_rejected() {
     let mut follower = RaftEngine::new(setup(1)).unwrap();
     follower
         .step(2, append(2, 2, (0, 0), vec![entry(1, 1), entry(2, 2)], 2))
@@ -185,7 +185,7 @@ fn frames_that_would_stop_the_core_are_refused() {
 }
 
 #[test]
-fn the_sender_must_be_who_it_says() {
+fn forged_or_misdirected_frame_is_rejected() {
     let mut engine = RaftEngine::new(setup(1)).unwrap();
     let heartbeat = |from| message(MessageType::MsgHeartbeat, from, 5);
     assert_eq!(reason(&mut engine, 3, heartbeat(2)), "forged");
@@ -219,7 +219,7 @@ fn rejection(index: u64, hint: u64, hint_term: u64) -> Message {
 }
 
 #[test]
-fn a_rejection_never_moves_a_follower_below_what_it_acknowledged() {
+fn rejection_never_rewinds_below_matched_index() {
     let mut engine = leader_with(5, 3);
     let next = |engine: &RaftEngine| engine.raft().prs().get(2).unwrap().next_idx;
     engine.report_unreachable(2); // back to probe mode, where raft-rs trusts every rejection
@@ -232,7 +232,7 @@ fn a_rejection_never_moves_a_follower_below_what_it_acknowledged() {
 }
 
 #[test]
-fn a_follower_below_memory_is_fed_from_disk_and_a_failed_read_is_asked_again() {
+fn lagging_follower_is_served_from_disk_with_fetch_retry() {
     let mut engine = leader_with(6, 6);
     engine.advance_apply(7).unwrap();
     assert_eq!(engine.trim(7), 8);
@@ -270,7 +270,7 @@ fn read_contexts_never_repeat() {
 }
 
 #[test]
-fn a_lone_voter_waits_for_its_disk_before_it_elects_itself() {
+fn single_voter_becomes_leader_only_after_persisting() {
     let mut alone = RaftEngine::new(Setup {
         voters: vec![1],
         learners: vec![2],
@@ -312,7 +312,7 @@ fn the_same_inputs_give_the_same_timeouts() {
 }
 
 #[test]
-fn setups_that_contradict_themselves_are_refused() {
+fn inconsistent_configuration_is_rejected() {
     let broken: [fn(&mut Setup); 8] = [
         |s| s.id = 0,
         |s| s.voters = vec![],
@@ -502,7 +502,7 @@ proptest! {
 
     /// No sequence of messages and local events causes a panic or changes committed entries.
     #[test]
-    fn no_sequence_of_frames_stops_the_core(
+    fn random_frame_sequences_never_panic(
         leads in proptest::option::of(0..5u64),
         voters in prop_oneof![Just(vec![1, 2, 3]), Just(vec![1]), Just(vec![1, 2, 3, 5])],
         events in proptest::collection::vec(event(), 1..60),

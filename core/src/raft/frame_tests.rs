@@ -47,7 +47,7 @@ fn with(at: usize, byte: u8) -> Vec<u8> {
 }
 
 #[test]
-fn an_append_comes_back_as_it_was_without_copying_its_payloads() {
+fn append_round_trips_without_copying_payloads() {
     let message = append(3, 7, 2, &[b"first", b"", b"third"]);
     let frame = encode(&message);
     let back = decode(&frame).unwrap();
@@ -57,7 +57,7 @@ fn an_append_comes_back_as_it_was_without_copying_its_payloads() {
 }
 
 #[test]
-fn a_read_keeps_its_context() {
+fn read_context_round_trips() {
     let mut message = Message {
         from: 1,
         to: 2,
@@ -85,7 +85,7 @@ fn a_read_without_context_is_refused() {
 }
 
 #[test]
-fn a_rejection_hints_at_or_below_what_it_rejects() {
+fn reject_hint_above_rejected_index_is_invalid() {
     let mut frame = sample();
     frame.truncate(80);
     frame[4] = MessageType::MsgAppendResponse as u8;
@@ -98,7 +98,7 @@ fn a_rejection_hints_at_or_below_what_it_rejects() {
 }
 
 #[test]
-fn every_torn_frame_is_refused() {
+fn truncated_frame_is_rejected() {
     let frame = sample();
     for end in 0..frame.len() {
         assert!(decode(&Bytes::copy_from_slice(&frame[..end])).is_err());
@@ -107,7 +107,7 @@ fn every_torn_frame_is_refused() {
 }
 
 #[test]
-fn each_defect_has_its_reason() {
+fn each_malformed_frame_gives_specific_reason() {
     let entry = 80; // the entry table follows an empty context
     assert_eq!(reason(&[sample(), vec![0]].concat()), "trailing");
     assert_eq!(reason(&with(0, b'X')), "magic");
@@ -143,7 +143,7 @@ fn only_appends_carry_entries() {
 }
 
 #[test]
-fn a_vote_knows_one_mark_only() {
+fn vote_with_unknown_context_is_rejected() {
     let mut message = append(3, 7, 2, &[]);
     message.set_msg_type(MessageType::MsgRequestVote);
     message.context = Bytes::from_static(b"CampaignTransfer");

@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_that_will_be_replaced_waits_for_its_replacement() {
+    fn overwritten_write_is_reported_only_with_its_replacement() {
         let mut writes = Writes::default();
         writes.begin(1, 5, 5);
         writes.begin(2, 5, 5);
@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn the_part_below_the_replaced_index_is_reported() {
+    fn writes_below_truncation_index_are_reported() {
         let mut writes = Writes::default();
         writes.begin(1, 5, 5);
         writes.begin(2, 6, 7);

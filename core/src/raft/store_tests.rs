@@ -37,7 +37,7 @@ fn unavailable(result: Result<Vec<Entry>>) -> bool {
 }
 
 #[test]
-fn a_read_below_the_tail_becomes_one_want() {
+fn read_below_cached_tail_requests_one_fetch() {
     let mut store = with_terms(&[1; 9]);
     store.trim(5, 0);
     for _ in 0..3 {
@@ -63,7 +63,7 @@ fn a_read_below_the_tail_becomes_one_want() {
 }
 
 #[test]
-fn the_slot_answers_below_the_tail_and_respects_the_limit() {
+fn fetched_entries_serve_reads_within_size_limit() {
     let mut store = with_terms(&[1; 9]);
     store.trim(5, 0);
     store.set_slot(vec![entry(2, 1), entry(3, 1), entry(4, 1)]);
@@ -92,7 +92,7 @@ fn the_slot_answers_below_the_tail_and_respects_the_limit() {
 }
 
 #[test]
-fn trim_keeps_the_budget_and_what_is_not_allowed_yet() {
+fn trim_respects_byte_budget_and_index_bound() {
     let mut store = with_terms(&[1; 9]);
     assert_eq!(store.trim(9, 3 * 34), 7);
     assert_eq!(store.tail_bytes(), 3 * 34);
@@ -102,7 +102,7 @@ fn trim_keeps_the_budget_and_what_is_not_allowed_yet() {
 }
 
 #[test]
-fn contradictions_at_the_start_are_refused() {
+fn inconsistent_initial_state_is_rejected() {
     let start = |runs: &[(u64, u64)], last, tail: Vec<Entry>| {
         let members = ConfState::from((vec![1], vec![]));
         LogStore::new(HardState::default(), members, runs.to_vec(), last, tail).map(|_| ())
@@ -122,7 +122,7 @@ fn contradictions_at_the_start_are_refused() {
 
 #[test]
 #[should_panic(expected = "append at")]
-fn a_hole_in_the_log_stops_the_process() {
+fn append_with_gap_panics() {
     with_terms(&[1, 1]).append(&[entry(4, 1)]);
 }
 
@@ -138,7 +138,7 @@ fn naive_hint(terms: &[u64], index: u64, term: u64) -> u64 {
 proptest! {
     /// Compares the store with a plain list of terms under appends and trims.
     #[test]
-    fn the_store_is_a_list(
+    fn store_matches_list_model(
         steps in proptest::collection::vec((0..6u64, 1..4usize, 0..3u64, 0..8u64), 1..20),
     ) {
         let mut store = empty();

@@ -69,7 +69,7 @@ mod tests {
     };
 
     #[test]
-    fn what_is_sealed_parses_and_its_signature_holds() {
+    fn sealed_envelope_parses_and_verifies() {
         let key = Key::new([7; 32]);
         let records = [9; 256];
         let sealed = seal(&key, TERMS, &records).expect("two records");
@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn no_records_and_half_ones_are_not_sealed() {
+    fn seal_rejects_empty_or_partial_records() {
         let key = Key::new([7; 32]);
         for length in [0, 127, 129, 128 * 8_191] {
             assert!(seal(&key, TERMS, &vec![0; length]).is_none(), "{length}");

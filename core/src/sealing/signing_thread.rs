@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn results_are_the_same_whoever_seals() {
+    fn background_sealing_matches_inline_sealing() {
         let helper = Helper::start();
         for _ in 0..10 {
             assert!(is_as_sealed_alone(&helper.begin(orders())));
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn the_helper_seals_and_ends_with_its_owner() {
+    fn signing_thread_seals_and_exits_on_drop() {
         let helper = Helper::start();
         // A batch submitted while the thread holds the lock is not queued, so submit several.
         let is_sealed = |batch: &Arc<Batch>| batch.orders.iter().all(|it| it.1.get().is_some());
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_piles_up_without_the_thread() {
+    fn batches_do_not_accumulate_without_signing_thread() {
         let helper = Helper {
             shared: Arc::default(),
             thread: None,
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_lost_helper_had_taken_is_sealed_again() {
+    fn work_claimed_by_dead_thread_is_sealed_again() {
         let batch = Batch::new(orders());
         batch.taken.store(5, Ordering::Relaxed);
         assert!(is_as_sealed_alone(&batch));

@@ -26,7 +26,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn root_is_the_definition(count in 0_usize..70, leaf_bytes in 1_usize..400) {
+    fn root_matches_reference_definition(count in 0_usize..70, leaf_bytes in 1_usize..400) {
         let data = data(count * leaf_bytes);
         let leaves: Vec<&[u8]> = data.chunks(leaf_bytes).collect();
         prop_assert_eq!(root(&data, leaf_bytes), by_definition(&leaves));
@@ -65,7 +65,7 @@ proptest! {
     }
 
     #[test]
-    fn paths_verify_and_only_where_they_belong(
+    fn inclusion_path_verifies_only_at_its_own_index(
         count in 1_usize..70,
         at in 0_usize..70,
         flip in 0_usize..8,
@@ -96,7 +96,7 @@ proptest! {
 }
 
 #[test]
-fn every_hasher_of_this_machine_is_sha_256() {
+fn every_available_hasher_matches_sha256() {
     let hashers = [Hasher::Serial, Hasher::Avx2];
     for hasher in hashers.into_iter().filter(|each| each.is_present()) {
         // Covers the real sizes (16, 64, 128, 344) and lengths around SHA-256 block boundaries.
@@ -117,7 +117,7 @@ fn every_hasher_of_this_machine_is_sha_256() {
 }
 
 #[test]
-fn leaves_hash_alike_alone_and_among_others() {
+fn batched_leaf_hashes_match_individual_hashes() {
     for leaf_bytes in [16, 64, 128, 192, 344] {
         let data = data(300 * leaf_bytes);
         let alone: Vec<_> = data.chunks(leaf_bytes).map(leaf_hash).collect();
@@ -134,7 +134,7 @@ fn leaves_hash_alike_alone_and_among_others() {
 }
 
 #[test]
-fn a_growing_tree_tells_its_full_subtrees() {
+fn growing_tree_reports_completed_subtrees() {
     let hashes = leaf_hashes(&data(70_000 * 16), 16);
     let (mut frontier, mut completed) = (Frontier::new(), Vec::new());
     for some in hashes.chunks(2_730) {
@@ -157,7 +157,7 @@ fn a_growing_tree_tells_its_full_subtrees() {
 }
 
 #[test]
-fn subtree_roots_are_those_of_their_hashes() {
+fn subtree_roots_match_individual_roots() {
     let hashes = leaf_hashes(&data(96 * 16), 16);
     for width in [1, 2, 8, 32] {
         let expected: Vec<_> = hashes
@@ -169,7 +169,7 @@ fn subtree_roots_are_those_of_their_hashes() {
 }
 
 #[test]
-fn roots_of_many_trees_are_those_of_each() {
+fn batched_tree_roots_match_individual_roots() {
     let data = data(200 * 128);
     for counts in [&[][..], &[9], &[1; 50], &[3, 0, 1, 70, 2, 1]] {
         let (mut rest, mut trees) = (&data[..], Vec::new());
@@ -184,7 +184,7 @@ fn roots_of_many_trees_are_those_of_each() {
 }
 
 #[test]
-fn cut_data_ends_with_a_shorter_leaf() {
+fn root_of_chunks_allows_short_final_leaf() {
     let data = data(40 * 64 + 63);
     for end in [
         0,
@@ -219,7 +219,7 @@ fn threads_do_not_change_the_root() {
 }
 
 #[test]
-fn parts_of_a_frontier_must_fit() {
+fn frontier_rejects_peaks_inconsistent_with_size() {
     assert!(Frontier::from_parts(3, vec![[0; 32]]).is_none());
     assert!(Frontier::from_parts(0, vec![]).is_some());
 }

@@ -308,7 +308,7 @@ mod tests {
     /// Tests the batch equation directly. If it always failed, `verify_batch` would still be
     /// correct, so other tests would pass.
     #[test]
-    fn the_batch_equation_holds_for_good_and_only_for_good() {
+    fn batch_equation_holds_only_if_all_signatures_are_valid() {
         for count in [1, 2, 30, 250] {
             let (mut prepared, keys) = signed(count);
             assert!(batch_holds(&prepared, &keys), "{count} valid signatures");

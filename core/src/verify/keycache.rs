@@ -64,7 +64,7 @@ mod tests {
     }
 
     #[test]
-    fn is_bounded_and_keeps_what_is_asked_for() {
+    fn cache_is_bounded_and_keeps_recently_used_keys() {
         let mut cache = Generations::default();
         for n in 0..5 * GENERATION_KEYS {
             cache.insert(name(n), ED25519_BASEPOINT_POINT);

@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn bad_points_are_found_wherever_they_are() {
+    fn non_prime_order_points_are_found_at_any_position() {
         let mut random = ChaCha20Rng::from_seed([5; 32]);
         for count in [0, 1, MIN_BATCH - 1, MIN_BATCH, 500] {
             let points = good_points(count);

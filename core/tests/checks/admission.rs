@@ -76,7 +76,7 @@ fn body(admission: &Admission<Vec<u8>>, m: usize) -> Vec<u8> {
 }
 
 #[test]
-fn good_messages_pass_whole() {
+fn valid_messages_are_admitted_unchanged() {
     let messages: Vec<Vec<u8>> = (0..3)
         .map(|m| (0..4).flat_map(|n| small_envelope(4 * m + n, 3)).collect())
         .collect();
@@ -98,7 +98,7 @@ fn good_messages_pass_whole() {
 }
 
 #[test]
-fn cheap_refusals_cost_no_signature() {
+fn prechecks_reject_without_verifying_signatures() {
     let mut known = Known::with_keys(3);
     let draft = || Draft::new(1, transfers(1, 0));
     let sealed = |edit: &dyn Fn(&mut Draft)| {
@@ -169,7 +169,7 @@ fn cheap_refusals_cost_no_signature() {
 }
 
 #[test]
-fn a_duplicate_is_answered_whatever_the_time() {
+fn duplicate_is_detected_regardless_of_time() {
     let mut known = Known::with_keys(1);
     let envelope = small_envelope(0, 1);
     known.order(&envelope, 5);
@@ -179,7 +179,7 @@ fn a_duplicate_is_answered_whatever_the_time() {
 }
 
 #[test]
-fn valid_until_may_be_now() {
+fn envelope_valid_until_now_is_admitted() {
     let mut draft = Draft::new(0, transfers(1, 0));
     draft.valid_until_ns = NOW_NS;
     draft.id_ms -= 1;
@@ -188,7 +188,7 @@ fn valid_until_may_be_now() {
 }
 
 #[test]
-fn the_last_room_for_live_ids_goes_to_the_first() {
+fn envelopes_beyond_live_id_limit_are_overloaded() {
     let mut known = Known::with_keys(2);
     // Two keys of one principal share its cap.
     known.signers.insert(public_key(&signing_key(1)), [0; 16]);
@@ -202,7 +202,7 @@ fn the_last_room_for_live_ids_goes_to_the_first() {
 }
 
 #[test]
-fn bad_ones_leave_their_neighbours_alone() {
+fn invalid_envelopes_do_not_affect_valid_ones() {
     let known = Known::with_keys(4);
     let ledger_id = genesis().ledger_id;
     let key = signing_key(1);
@@ -261,7 +261,7 @@ fn bad_ones_leave_their_neighbours_alone() {
 }
 
 #[test]
-fn a_lost_boundary_ends_the_message_and_no_other() {
+fn framing_error_affects_only_rest_of_its_message() {
     let good = small_envelope(0, 1);
     let whole = [&good[..], &small_envelope(1, 1)].concat();
     let cut = whole[..whole.len() - 1].to_vec();
@@ -302,7 +302,7 @@ proptest! {
 
     /// No mutation of a message causes a panic, and every OK envelope is unmodified.
     #[test]
-    fn mutated_messages_are_survived(
+    fn mutated_messages_never_panic_or_admit_altered_envelopes(
         edits in proptest::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 0..12),
         cut in any::<prop::sample::Index>(),
         do_cut in any::<bool>(),

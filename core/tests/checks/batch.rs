@@ -78,7 +78,7 @@ proptest! {
 
     /// Exactly the bad signatures are found, for any count, position, seed and number of threads.
     #[test]
-    fn exactly_the_bad_ones_are_found(
+    fn batch_identifies_exactly_the_invalid_signatures(
         count in 0_usize..150,
         keys in 1_u64..40,
         bad in proptest::collection::btree_map(0_usize..150, (0_usize..64, 1_u8..=255), 0..20),
@@ -117,7 +117,7 @@ proptest! {
 }
 
 #[test]
-fn a_flood_of_bad_ones_is_judged_one_by_one() {
+fn batch_with_many_invalid_signatures_reports_each_correctly() {
     let mut signed: Vec<Signed> = (0..400).map(|n| Signed::honest(n, 400)).collect();
     for one in signed.iter_mut().step_by(2) {
         one.signature[40] ^= 1;
@@ -131,7 +131,7 @@ fn a_flood_of_bad_ones_is_judged_one_by_one() {
 
 /// Without random factors, the errors in these two S values would cancel out.
 #[test]
-fn errors_do_not_cancel_out() {
+fn offsetting_signature_errors_are_both_rejected() {
     let mut pair = [Signed::honest(1, 1), Signed::honest(2, 1)];
     for (one, shift) in pair
         .iter_mut()
@@ -204,7 +204,7 @@ fn keys_of_small_or_mixed_order_are_not_acceptable() {
 proptest! {
     /// The byte check matches the definition: a decompressed point must compress to the same bytes.
     #[test]
-    fn canonical_means_it_survives_a_round_trip(
+    fn canonical_check_matches_point_round_trip(
         mut bytes in any::<[u8; 32]>(),
         low in 0_u8..32,
         edge in any::<bool>(),

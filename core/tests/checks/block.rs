@@ -36,7 +36,7 @@ fn rich_envelopes() -> Vec<Vec<u8>> {
 }
 
 #[test]
-fn a_good_block_says_what_follows_it() {
+fn valid_block_returns_next_sequence_and_timestamp() {
     let block = block(&rich_envelopes());
     for threads in [0, 1, 2, 5] {
         let checked = check_with(&block, threads, |_| {}).unwrap();
@@ -72,7 +72,7 @@ fn the_largest_blocks_pass() {
 }
 
 #[test]
-fn a_block_must_fit_its_place() {
+fn block_must_match_expected_log_position() {
     let block = block(&rich_envelopes());
     let malformed = Err(Code::Malformed);
     assert_eq!(
@@ -118,7 +118,7 @@ fn ids_may_be_five_seconds_ahead() {
 }
 
 #[test]
-fn each_way_to_be_wrong_has_its_code() {
+fn each_block_defect_returns_its_code() {
     let key = signing_key(3);
     let ledger_id = genesis().ledger_id;
     let good = small_envelope(0, 2);
@@ -173,7 +173,7 @@ fn each_way_to_be_wrong_has_its_code() {
 
 /// Contents are checked in groups. A bad root is detected at every group boundary.
 #[test]
-fn a_bad_root_is_found_wherever_it_stands() {
+fn bad_root_is_detected_at_any_position() {
     let envelopes: Vec<Vec<u8>> = (0..2_600).map(|n| small_envelope(n, 1)).collect();
     let good = block(&envelopes);
     let size = envelopes[0].len();
@@ -226,7 +226,7 @@ fn counts_and_bounds_of_the_header_are_checked() {
 }
 
 #[test]
-fn every_changed_byte_and_every_cut_is_noticed() {
+fn changed_or_truncated_block_is_rejected() {
     let block = block(&rich_envelopes());
     for length in 0..block.len() {
         assert!(check(&block[..length]).is_err(), "cut at {length}");
@@ -245,7 +245,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn no_mutation_panics(
+    fn mutated_block_never_panics(
         edits in proptest::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..30),
         cut in any::<prop::sample::Index>(),
         do_cut in any::<bool>(),
@@ -263,7 +263,7 @@ proptest! {
     }
 
     #[test]
-    fn no_bytes_panic(bytes in proptest::collection::vec(any::<u8>(), 0..1_000)) {
+    fn random_bytes_are_rejected_without_panic(bytes in proptest::collection::vec(any::<u8>(), 0..1_000)) {
         prop_assert!(check(&bytes).is_err());
     }
 }

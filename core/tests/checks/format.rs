@@ -7,7 +7,7 @@ use tallystick_core::format::{
 use crate::support::*;
 
 #[test]
-fn a_genesis_gives_its_fields() {
+fn genesis_fields_are_parsed() {
     let bytes = genesis_bytes();
     let genesis = Genesis::parse(&bytes).unwrap();
     assert_eq!(genesis.origin, "test/one.");
@@ -103,7 +103,7 @@ fn a_genesis_is_refused_for_each_wrong_field() {
 }
 
 #[test]
-fn the_bounds_of_a_genesis_are_inside() {
+fn genesis_accepts_boundary_values() {
     for (offset, value) in [
         (104, SECOND_NS),
         (104, 3_600 * SECOND_NS),
@@ -119,7 +119,7 @@ fn the_bounds_of_a_genesis_are_inside() {
 }
 
 #[test]
-fn an_envelope_gives_its_fields() {
+fn envelope_fields_are_parsed() {
     let draft = Draft::new(5, transfers(3, 0));
     let bytes = draft.seal(&signing_key(7));
     let view = EnvelopeView::parse(&bytes).unwrap();
@@ -135,7 +135,7 @@ fn an_envelope_gives_its_fields() {
 }
 
 #[test]
-fn an_envelope_header_has_no_other_bits() {
+fn envelope_rejects_reserved_bits_and_wrong_length() {
     let key = signing_key(0);
     let records = transfers(1, 0);
     let with = |offset: usize, value: u8| {
@@ -158,7 +158,7 @@ fn an_envelope_header_has_no_other_bits() {
 }
 
 #[test]
-fn id_time_is_checked_at_its_edges() {
+fn id_timestamp_bounds_are_enforced() {
     let envelope = |id_ms: u64, valid_until_ns: u64| {
         let mut draft = Draft::new(1, transfers(1, 0));
         (draft.id_ms, draft.valid_until_ns) = (id_ms, valid_until_ns);
@@ -177,7 +177,7 @@ fn id_time_is_checked_at_its_edges() {
 }
 
 #[test]
-fn the_grid_is_checked() {
+fn continuation_record_structure_is_validated() {
     let check = |records: &[u8]| {
         let bytes = Draft::new(1, records.to_vec()).seal(&signing_key(0));
         let result = check_record_structure(EnvelopeView::parse(&bytes).unwrap());
@@ -232,7 +232,7 @@ fn the_grid_is_checked() {
 proptest! {
     /// No input makes a parser panic or an iterator loop forever.
     #[test]
-    fn no_bytes_make_a_parser_panic(
+    fn parsers_never_panic_on_random_bytes(
         mut bytes in proptest::collection::vec(any::<u8>(), 0..2_000),
         magic in 0_usize..4,
         count in 0_u32..10,

@@ -7,7 +7,7 @@ use tallystick_core::tree;
 use crate::ledger::*;
 
 #[test]
-fn a_block_that_does_not_fit_changes_nothing() {
+fn invalid_block_leaves_state_unchanged() {
     let mut ledger = Ledger::new();
     let alice = ledger.alice;
     let pay = transfer(&alice.account, &ledger.bob.account, 1);
@@ -48,7 +48,7 @@ fn a_block_that_does_not_fit_changes_nothing() {
 }
 
 #[test]
-fn a_cont_without_head_is_refused_and_not_applied() {
+fn continuation_without_head_record_is_rejected() {
     let mut ledger = Ledger::new();
     let alice = ledger.alice;
     let stray = record(kind::CONT, &[]);
@@ -57,7 +57,7 @@ fn a_cont_without_head_is_refused_and_not_applied() {
 }
 
 #[test]
-fn envelopes_report_place_code_principal_and_leaf() {
+fn applied_envelopes_report_sequence_code_principal_and_leaf() {
     let mut ledger = Ledger::new();
     let (alice, bob) = (ledger.alice, ledger.bob);
     let pay = transfer(&alice.account, &bob.account, 1);
@@ -99,7 +99,7 @@ fn envelopes_report_place_code_principal_and_leaf() {
 }
 
 #[test]
-fn the_tree_is_that_over_all_leaves() {
+fn tree_root_covers_all_leaves() {
     let mut ledger = Ledger::from_genesis(&crate::support::genesis_bytes());
     // Earlier leaves exist only in the frontier, so start from the ledger's first block.
     let mut hashes = Vec::new();

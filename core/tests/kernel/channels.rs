@@ -32,7 +32,7 @@ fn whole(ledger: &Ledger) {
 }
 
 #[test]
-fn a_channel_pays_cumulatively_and_gives_its_rest_back() {
+fn channel_pays_cumulatively_and_returns_remainder() {
     let mut ledger = Ledger::new();
     let (alice, bob) = (ledger.alice, ledger.bob);
     let channel = ledger.channel(400, 5 * SECOND_NS);
@@ -111,7 +111,7 @@ fn the_payer_closes_after_the_challenge_period() {
 }
 
 #[test]
-fn a_channel_whose_rest_is_nothing_is_swept_with_an_effect_and_closed_without() {
+fn fully_paid_channel_emits_effect_on_sweep_but_not_on_close() {
     let mut ledger = Ledger::new();
     let (alice, bob, node) = (ledger.alice, ledger.bob, ledger.node);
     let (first, second) = (ledger.channel(5, SECOND_NS), ledger.channel(5, SECOND_NS));
@@ -128,7 +128,7 @@ fn a_channel_whose_rest_is_nothing_is_swept_with_an_effect_and_closed_without() 
 }
 
 #[test]
-fn sweeps_share_their_bound_and_prunes_have_their_own() {
+fn holds_and_channels_share_sweep_limit_but_not_prune_limit() {
     let mut bytes = genesis_bytes();
     bytes[140..144].copy_from_slice(&20_000_u32.to_le_bytes());
     bytes[160..168].copy_from_slice(&SECOND_NS.to_le_bytes());
@@ -173,7 +173,7 @@ fn sweeps_share_their_bound_and_prunes_have_their_own() {
 }
 
 #[test]
-fn an_atomic_envelope_that_fails_takes_channels_and_extensions_back() {
+fn atomic_abort_rolls_back_channels_and_extensions() {
     let mut ledger = Ledger::new();
     let (alice, bob) = (ledger.alice, ledger.bob);
     let hold = ledger.hold(100, 60 * SECOND_NS);
@@ -228,7 +228,7 @@ fn an_atomic_envelope_that_fails_takes_channels_and_extensions_back() {
 }
 
 #[test]
-fn an_extended_hold_holds_more_for_longer() {
+fn extend_raises_hold_amount_and_expiry() {
     let mut ledger = Ledger::new();
     let (alice, bob, node) = (ledger.alice, ledger.bob, ledger.node);
     let hold = ledger.hold(100, 10 * SECOND_NS);
@@ -267,7 +267,7 @@ fn an_extended_hold_holds_more_for_longer() {
 }
 
 #[test]
-fn the_batch_answers_what_each_voucher_answers_alone() {
+fn batch_voucher_verification_matches_individual() {
     let mut ledger = Ledger::new();
     let (alice, bob) = (ledger.alice, ledger.bob);
     let old: Vec<Id16> = (0..3).map(|_| ledger.channel(100, SECOND_NS)).collect();
@@ -332,7 +332,7 @@ fn the_batch_answers_what_each_voucher_answers_alone() {
 }
 
 #[test]
-fn strangers_and_the_closed_never_reach_a_batch() {
+fn voucher_batch_skips_unauthorized_signers_and_closed_channels() {
     let mut ledger = Ledger::new();
     let (alice, bob) = (ledger.alice, ledger.bob);
     let carol = ledger.customer(9);
@@ -356,7 +356,7 @@ fn strangers_and_the_closed_never_reach_a_batch() {
 }
 
 #[test]
-fn revoking_its_key_stops_new_channels_but_no_voucher() {
+fn revoked_channel_key_blocks_new_channels_but_not_vouchers() {
     let mut ledger = Ledger::new();
     let (alice, bob) = (ledger.alice, ledger.bob);
     let public = public_key(&ledger.channel_key());
@@ -374,7 +374,7 @@ fn revoking_its_key_stops_new_channels_but_no_voucher() {
 }
 
 #[test]
-fn who_may_add_and_revoke_the_keys_of_the_new_scopes() {
+fn adding_and_revoking_keys_is_authorized_by_scope() {
     let mut ledger = Ledger::new();
     let (alice, operator) = (ledger.alice, ledger.operator);
     let second = public_key(&signing_key(60));
@@ -412,7 +412,7 @@ fn who_may_add_and_revoke_the_keys_of_the_new_scopes() {
 }
 
 #[test]
-fn who_may_close_goes_by_side_and_scope() {
+fn channel_close_permission_depends_on_party_and_scope() {
     let mut ledger = Ledger::new();
     let (alice, bob) = (ledger.alice, ledger.bob);
     let channel_id = ledger.channel(100, SECOND_NS);

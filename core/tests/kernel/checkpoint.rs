@@ -43,7 +43,7 @@ fn rehash(mut checkpoint: Vec<u8>) -> Vec<u8> {
 }
 
 #[test]
-fn a_restored_kernel_goes_on_as_the_one_that_was_written() {
+fn restored_kernel_behaves_like_original() {
     let mut ledger = lively();
     let bytes = ledger.kernel.checkpoint(77);
     let info = checkpoint_info(&bytes).expect("a checkpoint");
@@ -81,7 +81,7 @@ fn a_restored_kernel_goes_on_as_the_one_that_was_written() {
 }
 
 #[test]
-fn a_torn_or_damaged_checkpoint_is_refused() {
+fn truncated_or_corrupt_snapshot_is_rejected() {
     let ledger = lively();
     let bytes = ledger.kernel.checkpoint(1);
     let refused = |bytes: &[u8]| {
@@ -100,7 +100,7 @@ fn a_torn_or_damaged_checkpoint_is_refused() {
 }
 
 #[test]
-fn hostile_rows_under_a_right_hash_never_panic_and_never_break_an_invariant() {
+fn mutated_snapshot_with_valid_hash_never_panics_or_breaks_invariants() {
     let ledger = lively();
     let bytes = ledger.kernel.checkpoint(1);
     let (mut accepted, mut refused) = (0, 0);

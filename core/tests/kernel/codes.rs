@@ -329,7 +329,7 @@ const FUNDS_CODES: &[(Code, Scenario)] = &[
 ];
 
 #[test]
-fn every_result_code_is_given() {
+fn every_result_code_is_reachable() {
     let tables = [
         ENVELOPE_CODES,
         SHAPE_CODES,

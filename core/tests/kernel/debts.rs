@@ -58,7 +58,7 @@ pub const CODES: &[(Code, Scenario)] = &[
 ];
 
 #[test]
-fn a_restart_keeps_a_claim_and_it_is_paid_and_forgotten() {
+fn claim_survives_restart_then_is_paid_and_pruned() {
     let mut ledger = Ledger::new();
     let (_, _, id) = claim(&mut ledger);
     let (alice, bob, bank, usd) = (ledger.alice, ledger.bob, ledger.bank, ledger.usd);
@@ -92,7 +92,7 @@ fn a_restart_keeps_a_claim_and_it_is_paid_and_forgotten() {
 }
 
 #[test]
-fn an_undone_debt_and_an_undone_payment_leave_nothing() {
+fn atomic_abort_rolls_back_debt_and_claim_payment() {
     let mut ledger = Ledger::new();
     let shop = Shop::new(&mut ledger);
     let card = shop.open(&mut ledger);
@@ -125,7 +125,7 @@ fn counted(ledger: &Ledger) -> u128 {
 }
 
 #[test]
-fn a_limit_counts_a_debt_until_its_grace_is_over_and_over_a_restart() {
+fn limit_counts_debt_until_grace_ends_across_restart() {
     let mut ledger = Ledger::new();
     let shop = Shop::new(&mut ledger);
     let card = shop.open(&mut ledger);

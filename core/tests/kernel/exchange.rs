@@ -82,7 +82,7 @@ fn given(ledger: &Ledger, id: Id16) -> Option<u128> {
 }
 
 #[test]
-fn a_quote_is_taken_undone_restored_and_forgotten() {
+fn exchange_quote_supports_rollback_restore_and_pruning() {
     let mut ledger = Ledger::new();
     let desk = Desk::new(&mut ledger);
     let (id, quote) = desk.quote(&ledger, 30, 60 * SECOND_NS);

@@ -150,7 +150,7 @@ fn settled_at(ledger: &Ledger, grant: &Id16) -> Option<u64> {
 }
 
 #[test]
-fn shares_are_paid_freed_and_forgotten() {
+fn grant_shares_are_paid_released_and_pruned() {
     let mut ledger = Ledger::new();
     let (pool, made) = granted(&mut ledger, 100, 400_000);
     let (alice, bob, bank) = (ledger.alice, ledger.bob, ledger.bank);
@@ -197,7 +197,7 @@ fn available(ledger: &Ledger, account: &Id16) -> u128 {
 }
 
 #[test]
-fn both_parties_find_a_grant() {
+fn grant_is_listed_for_sponsor_and_grantee() {
     let mut ledger = Ledger::new();
     let (_, made) = granted(&mut ledger, 100, 400_000);
     for (party, bytes) in [

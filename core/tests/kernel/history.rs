@@ -77,7 +77,7 @@ fn registry_records_are_in_the_history_of_the_account_they_make_or_change() {
 }
 
 #[test]
-fn a_refused_record_is_in_no_history_but_its_signers() {
+fn rejected_record_appears_only_in_signer_history() {
     let mut ledger = gathering();
     let (alice, bob, first) = (ledger.alice, ledger.bob, next(&ledger));
     let too_much = transfer(&alice.account, &bob.account, 5_000);
@@ -109,7 +109,7 @@ fn a_refused_record_is_in_no_history_but_its_signers() {
 }
 
 #[test]
-fn an_aborted_envelope_leaves_its_refusals_alone() {
+fn aborted_envelope_adds_only_rejections_to_history() {
     let mut ledger = gathering();
     let (alice, bob, usd, first) = (ledger.alice, ledger.bob, ledger.usd, next(&ledger));
     let records = [
@@ -133,7 +133,7 @@ fn an_aborted_envelope_leaves_its_refusals_alone() {
 }
 
 #[test]
-fn an_expiry_is_in_both_histories_at_the_record_before_which_it_was_swept() {
+fn expiry_appears_in_both_histories_at_sweeping_record() {
     let mut ledger = gathering();
     let (alice, bob, usd, bank) = (ledger.alice, ledger.bob, ledger.usd, ledger.bank);
     let carol = ledger.customer(9);
@@ -165,7 +165,7 @@ fn an_expiry_is_in_both_histories_at_the_record_before_which_it_was_swept() {
 }
 
 #[test]
-fn resent_unknown_and_late_envelopes() {
+fn unexecuted_envelopes_stay_out_of_payee_history() {
     let mut ledger = gathering();
     let (alice, bob, first) = (ledger.alice, ledger.bob, next(&ledger));
     let pay = transfer(&alice.account, &bob.account, 5);
@@ -191,7 +191,7 @@ fn resent_unknown_and_late_envelopes() {
 }
 
 #[test]
-fn chunks_follow_each_other_and_end_by_their_records() {
+fn history_chunks_are_contiguous_and_bounded_by_record_count() {
     let mut ledger = Ledger::new();
     let first = next(&ledger);
     ledger
@@ -220,7 +220,7 @@ fn chunks_follow_each_other_and_end_by_their_records() {
 }
 
 #[test]
-fn what_was_gathered_before_a_restart_is_not_gathered_again() {
+fn history_is_not_collected_twice_after_restart() {
     let mut ledger = gathering();
     let (alice, bob, first) = (ledger.alice, ledger.bob, next(&ledger));
     let pay = transfer(&alice.account, &bob.account, 1);
@@ -242,7 +242,7 @@ fn what_was_gathered_before_a_restart_is_not_gathered_again() {
 }
 
 #[test]
-fn a_kernel_that_gathers_has_the_same_state() {
+fn collecting_history_does_not_change_state() {
     let run = |gathers: bool| {
         let mut ledger = if gathers { gathering() } else { Ledger::new() };
         let (alice, bob) = (ledger.alice, ledger.bob);
@@ -260,7 +260,7 @@ fn a_kernel_that_gathers_has_the_same_state() {
 }
 
 #[test]
-fn records_are_cut_out_of_a_block() {
+fn records_are_extracted_from_block() {
     let mut ledger = Ledger::new();
     let (alice, bob, first) = (ledger.alice, ledger.bob, next(&ledger));
     let pay = |amount| transfer(&alice.account, &bob.account, amount);
@@ -290,7 +290,7 @@ fn records_are_cut_out_of_a_block() {
 }
 
 #[test]
-fn conts_are_cut_out_of_a_block() {
+fn continuations_are_extracted_from_block() {
     let names = [name_with_conts(2), name_with_conts(0), name_with_conts(1)].concat();
     let both = |records: &[u8]| {
         let one = Draft::new(1, transfers(1, 1)).seal(&signing_key(1));

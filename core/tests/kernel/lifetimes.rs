@@ -16,7 +16,7 @@ fn effects(bytes: &[u8]) -> Vec<(u16, u32, u128)> {
 }
 
 #[test]
-fn a_hold_pays_cumulatively_and_frees_its_rest() {
+fn hold_pays_cumulatively_and_releases_remainder() {
     let mut ledger = Ledger::new();
     let (alice, bob) = (ledger.alice, ledger.bob);
     let hold = ledger.hold(100, 60 * SECOND_NS);
@@ -88,7 +88,7 @@ fn sweeps_and_prunes_of_one_block_are_bounded() {
 }
 
 #[test]
-fn ids_and_references_are_forgotten_after_their_windows() {
+fn ids_and_idempotency_keys_are_pruned_after_their_windows() {
     let mut ledger = Ledger::new();
     let (alice, node) = (ledger.alice, ledger.node);
     let pay = unique(transfer(&alice.account, &ledger.bob.account, 1), 5);
@@ -103,7 +103,7 @@ fn ids_and_references_are_forgotten_after_their_windows() {
 }
 
 #[test]
-fn an_atomic_envelope_that_fails_leaves_nothing_but_its_id() {
+fn aborted_atomic_envelope_only_consumes_its_id() {
     let mut ledger = Ledger::new();
     let (alice, bob, operator) = (ledger.alice, ledger.bob, ledger.operator);
     let hold = ledger.hold(100, 60 * SECOND_NS);

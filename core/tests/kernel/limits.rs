@@ -112,7 +112,7 @@ pub const CODES: &[(Code, Scenario)] = &[
 ];
 
 #[test]
-fn limits_come_back_from_a_checkpoint_and_from_an_undo() {
+fn limits_survive_snapshot_restore_and_rollback() {
     let mut ledger = Ledger::new();
     let (alice, bob, usd, operator) = (ledger.alice, ledger.bob, ledger.usd, ledger.operator);
     let (key, child) = (agent(&mut ledger, 20), agent(&mut ledger, 21));

@@ -33,7 +33,7 @@ fn names(mut packed: &[u8]) -> Vec<(Id16, Id16, u16, Vec<u8>)> {
 }
 
 #[test]
-fn a_block_tells_the_names_that_it_registered_and_no_others() {
+fn applied_block_reports_only_newly_registered_names() {
     let mut ledger = Ledger::new();
     let (alice, bob) = (ledger.alice, ledger.bob);
     let first = ledger.envelope_id();
@@ -68,7 +68,7 @@ fn a_block_tells_the_names_that_it_registered_and_no_others() {
 }
 
 #[test]
-fn a_long_name_is_told_whole() {
+fn long_name_is_reported_in_full() {
     let mut ledger = Ledger::new();
     let text = [b'x'; 200];
     let mut head = name(1, &text[..64]);
@@ -82,7 +82,7 @@ fn a_long_name_is_told_whole() {
 }
 
 #[test]
-fn cards_are_listed_by_id_and_drafts_with_their_owners_only() {
+fn cards_are_listed_by_id_and_drafts_only_for_owner() {
     let mut ledger = Ledger::new();
     let shop = Shop::new(&mut ledger);
     let published = shop.open(&mut ledger);
@@ -119,7 +119,7 @@ fn cards_are_listed_by_id_and_drafts_with_their_owners_only() {
 }
 
 #[test]
-fn lines_are_those_of_the_card_from_a_number_on() {
+fn card_lines_are_listed_from_offset() {
     let mut ledger = Ledger::new();
     let shop = Shop::new(&mut ledger);
     let card = shop.open(&mut ledger);

@@ -174,7 +174,7 @@ fn settle_of_nothing(ring: &Ring, ledger: &Ledger, window: u64) -> Record {
 }
 
 #[test]
-fn checkpoints_with_wrong_windows_or_pairs_are_refused() {
+fn snapshot_with_invalid_windows_or_pairs_is_rejected() {
     let mut ledger = Ledger::new();
     let ring = Ring::new(&mut ledger);
     ring.close(&mut ledger, 1);
@@ -204,7 +204,7 @@ fn checkpoints_with_wrong_windows_or_pairs_are_refused() {
 }
 
 #[test]
-fn a_member_sees_its_own_and_the_issuer_everything() {
+fn netting_view_is_partial_for_member_and_full_for_issuer() {
     let mut ledger = Ledger::new();
     let ring = Ring::new(&mut ledger);
     ring.close(&mut ledger, 1);

@@ -394,7 +394,7 @@ pub const CODES: &[(Code, Scenario)] = &[
 ];
 
 #[test]
-fn a_priced_hold_pays_what_its_card_says_and_cites_it() {
+fn priced_hold_charges_card_price_and_cites_card() {
     let mut ledger = Ledger::new();
     let shop = Shop::new(&mut ledger);
     let card = shop.open(&mut ledger);
@@ -408,7 +408,7 @@ fn a_priced_hold_pays_what_its_card_says_and_cites_it() {
 }
 
 #[test]
-fn metered_usage_pays_what_the_card_says_and_is_undone_whole() {
+fn metered_usage_charges_card_price_and_rolls_back_on_abort() {
     let mut ledger = Ledger::new();
     let shop = Shop::new(&mut ledger);
     let card = shop.open(&mut ledger);
@@ -435,7 +435,7 @@ fn metered_usage_pays_what_the_card_says_and_is_undone_whole() {
 }
 
 #[test]
-fn a_mandate_is_used_undone_restored_and_forgotten() {
+fn mandate_supports_rollback_restore_and_pruning() {
     let mut ledger = Ledger::new();
     let shop = Shop::new(&mut ledger);
     let card = shop.open(&mut ledger);
@@ -472,7 +472,7 @@ fn a_mandate_is_used_undone_restored_and_forgotten() {
 }
 
 #[test]
-fn a_quote_is_redeemed_undone_restored_and_forgotten() {
+fn price_quote_supports_rollback_restore_and_pruning() {
     let mut ledger = Ledger::new();
     let shop = Shop::new(&mut ledger);
     let (alice, quote) = (ledger.alice, shop.quote(&mut ledger, 30, 60 * SECOND_NS));
@@ -510,7 +510,7 @@ fn a_quote_is_redeemed_undone_restored_and_forgotten() {
 }
 
 #[test]
-fn an_undone_card_leaves_nothing() {
+fn atomic_abort_rolls_back_card() {
     let mut ledger = Ledger::new();
     let shop = Shop::new(&mut ledger);
     let old = shop.open(&mut ledger);
@@ -535,7 +535,7 @@ fn an_undone_card_leaves_nothing() {
 }
 
 #[test]
-fn a_restart_keeps_cards_and_terms_and_log_time_forgets_them() {
+fn cards_and_terms_survive_restart_and_are_later_pruned() {
     let mut ledger = Ledger::new();
     let shop = Shop::new(&mut ledger);
     let card = shop.open(&mut ledger);

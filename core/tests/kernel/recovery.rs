@@ -43,7 +43,7 @@ pub const CODES: &[(Code, Scenario)] = &[
 ];
 
 #[test]
-fn a_recovery_comes_back_from_an_undo_and_a_checkpoint_and_takes_effect() {
+fn key_recovery_takes_effect_after_rollback_and_snapshot_restore() {
     let mut ledger = Ledger::new();
     let alice = ledger.alice;
     let (vault, heir) = keys(&mut ledger);

@@ -43,7 +43,7 @@ fn reprice(shop: &Shop, card: &Id16, cited: u64, (amount, quantity): (u128, u64)
 }
 
 #[test]
-fn a_charge_comes_to_its_new_price_and_an_atomic_failure_undoes_that() {
+fn reprice_refunds_difference_and_rolls_back_on_abort() {
     let mut ledger = Ledger::new();
     let shop = Shop::new(&mut ledger);
     let card = shop.open(&mut ledger);

@@ -27,7 +27,7 @@ mod targets;
 const MIN_INPUTS: usize = 10;
 
 #[test]
-fn the_kept_corpus_holds() {
+fn saved_corpus_replays_without_failure() {
     let corpus = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/fuzz/corpus");
     for (name, run) in targets::ALL {
         let directory = corpus.join(name);
@@ -47,7 +47,7 @@ fn the_kept_corpus_holds() {
 
 /// The fuzzer's mutations must start from an exact replay of the story.
 #[test]
-fn a_program_of_zeros_tells_the_story_as_it_was() {
+fn all_zero_fuzz_input_replays_vectors_unchanged() {
     let moments = &story::story().moments;
     for (start, moment) in moments.iter().enumerate().step_by(10) {
         let end = moments
@@ -61,7 +61,7 @@ fn a_program_of_zeros_tells_the_story_as_it_was() {
 }
 
 #[test]
-fn degenerate_inputs_hold() {
+fn degenerate_inputs_do_not_crash_targets() {
     for (name, run) in targets::ALL {
         for input in [
             vec![],

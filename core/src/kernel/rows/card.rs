@@ -264,14 +264,14 @@ mod tests {
     }
 
     #[test]
-    fn the_epoch_was_a_thursday() {
+    fn minute_of_week_treats_epoch_as_thursday() {
         assert_eq!(minute_of_week(0), 3 * 1_440);
         assert_eq!(minute_of_week(4 * 86_400_000_000_000 - 1), 7 * 1_440 - 1);
         assert_eq!(minute_of_week(4 * 86_400_000_000_000), 0);
     }
 
     #[test]
-    fn a_window_crosses_midnight_also_into_monday() {
+    fn time_window_wraps_past_midnight_and_week_end() {
         let night = window(23 * 60, 60, 1 << 6);
         assert!(night.covers(6 * 1_440 + 23 * 60) && night.covers(0) && night.covers(59));
         assert!(!night.covers(60) && !night.covers(23 * 60));

@@ -481,7 +481,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_holds_back_no_more_than_there_is() {
+    fn deferred_amount_never_exceeds_obligation() {
         for share in [1, 8] {
             let open = some(1, 8);
             let mut wanted = some(2, share);
@@ -519,7 +519,7 @@ mod tests {
     }
 
     #[test]
-    fn who_leaves_takes_all_its_pairs_along() {
+    fn removing_member_removes_all_its_pairs() {
         for count in [1, 100, 256] {
             let (mut closed, mut open) = (some(1, 8), some(2, 4));
             let mut pairs = [pairs_of(&closed), pairs_of(&open)];

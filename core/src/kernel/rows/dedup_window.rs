@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn finds_what_is_remembered_and_nothing_else() {
+    fn find_returns_only_retained_rows() {
         let mut window = Window::default();
         for n in 0..10_000 {
             window.push(Number(n * 7));

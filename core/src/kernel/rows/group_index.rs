@@ -82,7 +82,7 @@ mod tests {
     use crate::format::sha256;
 
     #[test]
-    fn groups_are_read_in_order_whenever_their_ids_came() {
+    fn group_ids_are_sorted_regardless_of_insertion_order() {
         let mut roll = Roll::default();
         let id = |number: u32| {
             let hash = sha256(&number.to_le_bytes());

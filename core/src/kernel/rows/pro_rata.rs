@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn portions_are_exact_in_any_size() {
+    fn portion_is_exact_for_large_amounts() {
         let max = u128::MAX;
         assert_eq!(portion(max, max, max), max);
         assert_eq!(portion(max, max - 1, max), max - 1);
@@ -63,7 +63,7 @@ mod tests {
     }
 
     #[test]
-    fn parts_never_go_down_and_add_up() {
+    fn pro_rata_parts_are_monotonic_and_sum_to_total() {
         for parts in [vec![1, 1, 1], vec![2, 1, 5], vec![7], vec![3, 3, 3, 1]] {
             let total: u128 = parts.iter().sum();
             for whole in total..total + 4 {

@@ -102,7 +102,7 @@ mod tests {
 
     /// Compares a queue and its clones with a `VecDeque`.
     #[test]
-    fn is_a_queue_and_copies_stay_as_they_were() {
+    fn queue_and_clones_match_vecdeque() {
         let mut queue = Queue::default();
         let mut expected = VecDeque::new();
         let mut copies = Vec::new();

@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn months_follow_each_other_for_six_centuries() {
+    fn first_of_next_month_is_correct_for_six_centuries() {
         let mut first = 0;
         for year in 1970..2570 {
             for month in 1..=12 {
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn days_have_23_and_25_hours() {
+    fn daily_window_follows_daylight_saving_changes() {
         const HOUR: u64 = 3_600_000_000_000;
         let plus = |hours: u32| OFFSET_BIAS_S + hours * 3_600;
         // UTC+1. Clocks go forward at 01:00 UTC on day 10 and back at 01:00 UTC on day 20.

@@ -123,7 +123,7 @@ fn record(kind: u16, fields: &[(usize, &[u8])]) -> [u8; 128] {
 const EXPECTED: [Outcome; 2] = [Ok(()), Err(Code::IdConflict)];
 
 #[test]
-fn principal() {
+fn principal_id_collision_is_rejected() {
     let record = record(kind::PRINCIPAL, &[(6, &[1]), (8, &[3; 32])]);
     let plant = |state: &mut State, id, _| {
         state.insert_principal(id, PrincipalType::Organisation, 1);
@@ -132,7 +132,7 @@ fn principal() {
 }
 
 #[test]
-fn name() {
+fn name_id_collision_is_rejected() {
     let record = record(kind::NAME, &[(6, &[1]), (8, &[1]), (16, b"n")]);
     let plant = |state: &mut State, id, _| {
         state.insert_name(Name {
@@ -147,7 +147,7 @@ fn name() {
 }
 
 #[test]
-fn account() {
+fn account_id_collision_is_rejected() {
     let record = record(kind::ACCOUNT, &[(6, &[1]), (8, &[7; 16])]);
     let plant = |state: &mut State, id, _| {
         state.insert_account(id, 0, 0, 0);
@@ -156,7 +156,7 @@ fn account() {
 }
 
 #[test]
-fn unit_against_unit_and_account() {
+fn unit_id_collision_with_unit_or_account_is_rejected() {
     let record = record(kind::UNIT, &[(8, &ID), (24, b"EUR")]);
     let unit = |state: &mut State, id, _| {
         state.insert_unit(id, 0, [b'X'; 16], 0);
@@ -169,7 +169,7 @@ fn unit_against_unit_and_account() {
 }
 
 #[test]
-fn hold() {
+fn hold_id_collision_is_rejected() {
     let expires = 2_000_000_000_u64.to_le_bytes();
     let fields: [(usize, &[u8]); 4] = [(8, &[8; 16]), (24, &[9; 16]), (40, &[1]), (72, &expires)];
     let plant = |state: &mut State, id, account| {
@@ -195,7 +195,7 @@ fn hold() {
 }
 
 #[test]
-fn mandate() {
+fn mandate_id_collision_is_rejected() {
     let expires = 2_000_000_000_u64.to_le_bytes();
     let fields: [(usize, &[u8]); 5] = [
         (8, &[8; 16]),
@@ -225,7 +225,7 @@ fn mandate() {
 }
 
 #[test]
-fn channel() {
+fn channel_id_collision_is_rejected() {
     let challenge = 2_000_000_000_u64.to_le_bytes();
     let fields: [(usize, &[u8]); 5] = [
         (8, &[8; 16]),

@@ -110,7 +110,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn equal_results_hash_as_any_others() {
+    fn uniform_results_root_matches_general_root() {
         let roots = ResultRoots::default();
         for count in (0..70).chain([127, 128, 129, 1000, 8189, 8190]) {
             let results = [7; RESULT_BYTES].repeat(count);
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn plain_roots_are_cached_and_right() {
+    fn cached_all_success_roots_are_correct() {
         let mut roots = ResultRoots::default();
         for count in [1, 2, 3, 8190, 3, 1] {
             let expected = tree::root(&vec![0; count * RESULT_BYTES], RESULT_BYTES);

@@ -313,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn the_largest_sum_that_fits_and_the_next() {
+    fn sum_above_u128_max_returns_none() {
         let million = 1_000_000;
         assert_eq!(sum(&[(million, u128::MAX)]), Some(u128::MAX));
         assert_eq!(sum(&[(million, u128::MAX), (1, 499_999)]), Some(u128::MAX));
