@@ -60,6 +60,7 @@ nav:
       - guides/gateway.md
       - guides/routing.md
       - guides/hub.md
+      - guides/marketplace.md
       - guides/console.md
       - guides/top-up.md
       - guides/metering.md
@@ -69,7 +70,6 @@ nav:
       - guides/limits.md
       - guides/price-lists.md
       - guides/selling.md
-      - guides/marketplace.md
       - guides/statements.md
       - guides/reconcile.md
       - guides/proofs.md
