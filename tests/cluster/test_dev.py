@@ -1,6 +1,8 @@
 """`tallystick dev` serves a paid response immediately, and leaves only the ledger behind."""
 
 import json
+import os
+import re
 import subprocess
 import sys
 import time
@@ -76,6 +78,17 @@ def first_page(ledger: testing.DevLedger, role: str) -> httpx.Response:
         return http.post(f"{ledger.console_url}login", data=form).raise_for_status()
 
 
+def run_readme_commands(readme: Path, ledger: testing.DevLedger, directory: Path) -> str:
+    """Runs the README's `$` lines in one shell against `ledger`, and returns their output."""
+    commands = re.findall(r"^\$ ((?:.*\\\n)*.*)", readme.read_text(encoding="utf-8"), re.MULTILINE)
+    script, urls = re.subn(r"http://\S+/v1", ledger.base_url, "\n".join(commands))
+    assert urls == 1
+    path = f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"
+    environment = os.environ | {"API_KEY": ledger.api_key, "PATH": path, "no_proxy": "127.0.0.1"}
+    shell = ["bash", "-euo", "pipefail", "-c", script]
+    return subprocess.check_output(shell, cwd=directory, env=environment, text=True)
+
+
 @pytest.fixture(scope="module")
 def place(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A directory in which one test leaves a ledger for the next."""
@@ -83,7 +96,7 @@ def place(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 @pytest.mark.thorough
-def test_an_answer_is_paid_and_proved_after_the_end(place: Path) -> None:
+def test_an_answer_is_paid_and_proved_after_the_end(place: Path, repository_root: Path) -> None:
     with testing.running(place) as ledger:
         text, paid = ask(ledger)
         assert text.startswith("You wrote: two words.")
@@ -95,6 +108,9 @@ def test_an_answer_is_paid_and_proved_after_the_end(place: Path) -> None:
             assert client.accounts.balance("acme.USD") == 100 * 10**9 - charged
         number = str(paid["receipt"])
         assert tallystick(place, "receipt", "acme.USD", number).returncode == 0
+        output = run_readme_commands(repository_root / "README.md", ledger, place)
+        assert output.endswith("Verified.\n")
+        assert "0.00000915 USD" in output.partition(".tlog-proof")[2]  # this call, not the first
         pages = {first_page(ledger, role).url for role in ledger.login_links}
         assert len(pages) == 4
         second = tallystick(place, "dev", "--dir", str(place))
