@@ -127,7 +127,7 @@ async def test_under_a_mandate_the_gateway_needs_no_key_of_its_customer(
     async with Gateway(place.settings(route)) as gateway, place.client(gateway) as client:
         await call(client)
         assert place.earned == PROMPT_TOKENS * INPUT + 5 * OUTPUT
-        with pytest.raises(openai.APIStatusError, match="mandate or signing key") as caught:
+        with pytest.raises(openai.APIStatusError, match="mandate does not cover") as caught:
             await call_often(client, MANDATED // COST)
     assert caught.value.status_code == 402
     assert place.earned <= MANDATED

@@ -13,6 +13,7 @@ from types import SimpleNamespace
 import pytest
 from tests.campaign.operator_actions import CommandError, run
 from tests.gateway.test_hub import COMMISSION, commission_of, home, place
+from tests.gateway.test_workers import database, server
 
 from tallystick import (
     Client,
@@ -43,13 +44,15 @@ from tallystick_gateway import (
     watchdog,
 )
 from tallystick_gateway.live_status import read_problems
+from tallystick_gateway.logins import Login, Logins, Role
 from tallystick_gateway.providers import Members
 from tallystick_gateway.replicas import copy_profile
+from tallystick_gateway.settings import Console
 from tallystick_gateway.store.key_scan import KnownMandates
 from tallystick_gateway.top_up.float_account import open_float
 from tallystick_gateway.top_up.payments import Payments
 
-__all__ = ["home", "place"]
+__all__ = ["database", "home", "place", "server"]
 pytestmark = [pytest.mark.patient, pytest.mark.thorough]
 
 
@@ -123,6 +126,38 @@ async def test_a_renewed_mandate_serves_the_key_and_its_children_at_once(place, 
     assert {first, second} <= {each["receipt"] for each in calls}
     with pytest.raises(CommandError, match="cancelled or renewed"):
         await command(place, payer.signer, "mandate", "renew", old.hex())
+
+
+@pytest.mark.usefixtures("database")
+async def test_on_postgresql_the_console_shows_what_is_due_and_a_login_outlives_a_renewal(place):
+    async def log_in(secret):
+        form = {"data": {"secret": secret}, "headers": {"Origin": place.url}}
+        async with asyncio.timeout(90):
+            while True:
+                async with place.session.post(
+                    f"{place.url}/console/login", allow_redirects=False, **form
+                ) as reply:
+                    if reply.status != 503:
+                        return {"Cookie": reply.headers["Set-Cookie"].partition(";")[0]}
+                await asyncio.sleep(0.3)
+
+    async def page(path, cookie):
+        async with place.session.get(f"{place.url}/console/{path}", headers=cookie) as reply:
+            return await reply.text()
+
+    (_, payer), keys = await place.hub.customer("ann"), ApiKeys(place.hub.directory)
+    key = key_under(place, payer, await give(place, payer, 10**6, 600))
+    key_under(place, payer, b"p" * 16, "pruned")
+    await place.start(console=Console())
+    customer = await log_in(key)
+    await give(place, payer, 10**6)
+    link = f"/calls/{await place.receipt(key)}"
+    async with asyncio.timeout(40):
+        while link not in await page("calls", customer):
+            pass
+    await warns(place, "API key pruned")
+    operator = await log_in(Logins(keys.database).create_link(place.url, Login(Role.OPERATOR)))
+    assert "API key pruned" in await page("health", operator)
 
 
 async def test_only_an_expiring_key_moves_to_a_mandate_that_repeats_its_terms(place):
