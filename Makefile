@@ -1,4 +1,4 @@
-# Everything lives in .venv and core/target; nothing outside this directory is touched.
+# Everything lives in .venv, .build and core/target; nothing outside this directory is touched.
 # `make` alone lists the targets.
 
 SHELL := /bin/bash
@@ -71,7 +71,7 @@ help:
 	@echo "make test-all   all tests, Python and Rust, and the fuzzers; needs PostgreSQL"
 	@echo "make test-real  the gateway with a real model server and real clients"
 	@echo "make test-browser  the web console in Chromium"
-	@echo "make check   format, lint, types, then all tests"
+	@echo "make check   format, lint, types, then make test"
 	@echo "make lint    the first three of these"
 	@echo "make bench   the benchmark; BENCH='--nodes 3 --profile packed --seconds 20'"
 	@echo "make proto   the generated code of proto/tallystick_proto/v1"
