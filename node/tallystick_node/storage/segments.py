@@ -253,7 +253,7 @@ class Segment:
             chunk = zlib.decompressobj().decompress(packed, _MAX_CHUNK_BYTES)
             if hashlib.sha256(chunk).digest() != digest:
                 raise ValueError("a compressed chunk of the log segment does not match its digest")
-        except (OSError, ValueError, zlib.error) as error:
+        except (OSError, ValueError, zlib.error) as error:  # type: ignore[misc]  # isal's stub
             raise DamagedLogError(
                 f"{self.path} is corrupt from entry {first} on: {error}; run `tallystick node "
                 "repair` to restore it",
