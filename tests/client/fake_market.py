@@ -31,6 +31,7 @@ class FakeMarket:
     def reads(self) -> dict[str, tuple[type[Message], Work]]:
         """Request and method of each RPC, by its name."""
         return {
+            "GetCards": (pb.GetCardsRequest, self._get_cards),
             "ListCards": (pb.ListCardsRequest, self._list_cards),
             "ListPrices": (pb.ListPricesRequest, self._list_prices),
             "GetNames": (pb.GetNamesRequest, self._get_names),
@@ -40,6 +41,9 @@ class FakeMarket:
     def _rows(self, reader: access.Reader, ids: Iterable[bytes]) -> bytes:
         principal = None if reader.is_auditor else reader.principal
         return self._ledger.rows.rows(Table.CARD, b"".join(ids), principal)
+
+    async def _get_cards(self, request: pb.GetCardsRequest, caller: Caller) -> pb.GetCardsResponse:
+        return pb.GetCardsResponse(rows=self._rows(caller.reader(), [request.ids]))
 
     async def _list_cards(
         self, request: pb.ListCardsRequest, caller: Caller

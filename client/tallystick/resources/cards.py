@@ -95,6 +95,8 @@ class Cards(Resource):
     ) -> list[CardRow | None]:
         """Retrieves published rate cards, or the caller's drafts, by ID.
 
+        A superseded card stays readable after it has been pruned from the list of cards.
+
         Returns:
             The rows in order, with None for any card that the key cannot read.
         """

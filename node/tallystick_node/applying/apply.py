@@ -29,8 +29,9 @@ from dataclasses import dataclass
 from operator import attrgetter
 from typing import Final
 
-from tallystick_core import Applied, Kernel, is_light
+from tallystick_core import Applied, Kernel, block_header, is_light
 
+from tallystick_node.applying import superseded_cards
 from tallystick_node.applying.applied_rows import encode_applied
 from tallystick_node.applying.cited_payments import citations_of
 from tallystick_node.applying.history_index import History
@@ -70,6 +71,7 @@ def apply_entry(
         citations = store.segments.after_repairs(lambda: citations_of(store, payload))
     applied = kernel.apply(payload, threads, citations)
     store.update_operators(kernel.operators())
+    superseded_cards.save_of_block(kernel, store, payload, applied.timestamp_ns)
     rows = encode_applied(applied)
     store.write_applied(
         index,
@@ -98,7 +100,7 @@ class Applier:
         checkpoint_every_bytes: Minimum amount of log to apply between two snapshots.
         threads: Number of threads that verify voucher signatures.
         machine: Provides workers and a clock.
-        charge: Called with each applied block that is less than a day old.
+        charge: Called with each block that is less than a day old, before it is applied.
         on_new_nodes: Called on the event loop with the node table when a block changes it, before
             `on_applied`.
         is_awaited: Returns whether a request is waiting for committed entries. A request that
@@ -190,6 +192,8 @@ class Applier:
         index, term, payload = entry.index, entry.term, entry.payload
         if index != self.applied_index + 1:
             raise RuntimeError(f"gap in the log: entry {index} follows entry {self.applied_index}")
+        if payload and self.machine.clock_ns() - block_header(payload).timestamp_ns < _CHARGED_NS:
+            self.charge(payload)  # first, because the block may evict a key that signed in it
         started_s = time.perf_counter()
         applied = apply_entry(self.kernel, self.store, index, payload, threads=self.threads)
         self.applied_index = index
@@ -197,8 +201,6 @@ class Applier:
         if applied is not None:  # before any notification, so no reader misses the block
             if applied.vouchers_verified:
                 self.metrics.vouchers_verified.inc(applied.vouchers_verified)
-            if self.machine.clock_ns() - applied.timestamp_ns < _CHARGED_NS:
-                self.charge(payload)
             if applied.has_new_nodes:  # read now, as the next block may change the table
                 self._worker.tell(self.on_new_nodes, self.kernel.nodes())
         self._worker.tell(self.on_applied, index, term, applied)

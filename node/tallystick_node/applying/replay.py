@@ -6,6 +6,7 @@ from tallystick_core import CheckpointError, Kernel, KernelStatus
 from tallystick_ledger.ids import LedgerId, PrincipalId, operator_principal
 from tallystick_ledger.limits import MAX_OPERATORS
 from tallystick_ledger.state_rows import Table
+from tallystick_node.applying import superseded_cards
 from tallystick_node.applying.apply import apply_entry
 from tallystick_node.applying.history_index import History, covered_until
 from tallystick_node.environment import THIS_MACHINE, Environment
@@ -45,6 +46,7 @@ def recover(
             if _indexes_reach(store, restored.status(), chunk_records):
                 kernel, applied = restored, checkpoint[0]
                 log.info("snapshot loaded", index=applied, replays=store.commit_index - applied)
+    superseded_cards.save_of_snapshot(kernel, store)
     history = History(kernel, store, chunk_records=chunk_records, machine=machine)
     for index, payload in store.payloads(applied + 1, store.commit_index + 1):
         done = apply_entry(kernel, store, index, payload)

@@ -11,7 +11,7 @@ from typing import Final
 import grpc
 
 from tallystick_ledger.limits import ID_BYTES
-from tallystick_ledger.state_rows import CardRow, Table
+from tallystick_ledger.state_rows import CardRow, PriceLineRow, Table
 from tallystick_node.clients.access import Sight
 from tallystick_node.clients.authentication import Caller, RawContext, abort
 from tallystick_node.clients.read_service import ReadService, Work, check_ids, wait_for_state
@@ -26,6 +26,8 @@ from tallystick_node.storage import Store
 from tallystick_proto.v1 import ledger_pb2 as pb
 
 _CARD_BYTES: Final = CardRow.LAYOUT.size
+_NO_CARD: Final = bytes(_CARD_BYTES)
+_MODEL: Final = PriceLineRow.LAYOUT.slice_of("model")
 _BEFORE_ALL: Final = bytes(ID_BYTES)
 _ALL_CARDS: Final = MAX_READ_IDS  # large enough to move the read off the event loop
 _MAX_TEXT_BYTES: Final = 256
@@ -39,11 +41,31 @@ class MarketService(ReadService):
 
     def methods(self) -> dict[str, Work]:
         return {
+            "GetCards": self.get_cards,
             "ListCards": self.list_cards,
             "ListPrices": self.list_prices,
             "GetNames": self.get_names,
             "ListNames": self.list_names,
         }
+
+    async def get_cards(
+        self, request: pb.GetCardsRequest, caller: Caller, context: RawContext
+    ) -> pb.GetCardsResponse:
+        """Returns rate cards by id, including published ones that the state has pruned."""
+        await check_ids(request.ids, MAX_READ_IDS, context)
+        ids = [request.ids[at : at + ID_BYTES] for at in range(0, len(request.ids), ID_BYTES)]
+
+        def read(sight: Sight) -> list[bytes]:
+            return CardRow.split(sight.rows(Table.CARD, request.ids))
+
+        def with_pruned() -> list[bytes]:
+            saved = self.store.superseded_card
+            return [x if x != _NO_CARD else saved(y) or x for x, y in zip(rows, ids, strict=True)]
+
+        rows, before = await self.read(request.options, caller, context, len(ids), read)
+        if _NO_CARD in rows:
+            rows = await self.reads.run(caller.reader().principal, with_pruned)
+        return pb.GetCardsResponse(rows=b"".join(rows), next_sequence=before)
 
     async def list_cards(
         self, request: pb.ListCardsRequest, caller: Caller, context: RawContext
@@ -86,7 +108,13 @@ class MarketService(ReadService):
             model = request.model or None
             return self.kernel.card_lines(request.card, request.first_line, limit, model=model)
 
+        def read_pruned() -> bytes:
+            lines = PriceLineRow.split(self.store.superseded_lines(request.card))
+            wanted = [x for x in lines[request.first_line :] if request.model in (b"", x[_MODEL])]
+            return b"".join(wanted[:limit])
+
         rows, before = await self.read(request.options, caller, context, limit, read)
+        rows = rows or await self.reads.run(caller.reader().principal, read_pruned)
         return pb.ListPricesResponse(rows=rows, next_sequence=before)
 
     async def get_names(

@@ -45,7 +45,6 @@ _NETTING: Final = ("unit", "windows", "members", "closed", "open", "pairs", "fig
 _BY_IDS: Final = {
     "GetAccounts": Table.ACCOUNT,
     "GetChannels": Table.CHANNEL,
-    "GetCards": Table.CARD,
 }
 _OF_PRINCIPAL: Final = {
     "GetMandates": Table.MANDATE,
@@ -53,7 +52,7 @@ _OF_PRINCIPAL: Final = {
     "GetDisputes": Table.DISPUTE,
     "GetGrants": Table.GRANT,
 }
-ByIds: TypeAlias = pb.GetAccountsRequest | pb.GetChannelsRequest | pb.GetCardsRequest
+ByIds: TypeAlias = pb.GetAccountsRequest | pb.GetChannelsRequest
 OfPrincipal: TypeAlias = (
     pb.GetMandatesRequest | pb.GetClaimsRequest | pb.GetDisputesRequest | pb.GetGrantsRequest
 )

@@ -15,7 +15,7 @@ All column families share one write-ahead log (WAL), so a batch across several i
 | sequence | first sequence number of a block | log index, timestamp, index of its first leaf |
 | ids | largest id ‖ smallest id ‖ log index | run of consumed ids |
 | history | see history.py | page of postings |
-| names | see name_index.py | name |
+| names | see name_index.py and card_index.py | name, superseded rate card |
 | tree | see merkle_tree.py | hashes |
 | operators | see operator_index.py | operator of an envelope |
 

@@ -4,7 +4,8 @@ These rows are rebuilt by replay and never trigger a sync. Each block produces o
 position by sequence number and in the log tree, a sorted run of the ids that it consumed, its
 leaves (merkle_tree.py) and, unless all records simply succeeded, one row of results and effects.
 The only per-record or per-envelope rows are for registered names (name_index.py), operators'
-envelopes (operator_index.py) and membership changes (membership_changes.py).
+envelopes (operator_index.py), superseded rate cards (card_index.py) and membership changes
+(membership_changes.py).
 
 In the id index, a run's key starts with its largest and smallest id. Ids start with their creation
 time, and a run is split wherever that time crosses a multiple of 2^13 ms (8.2 s). All runs that can
@@ -21,6 +22,7 @@ from rocksdict import WriteBatch
 from tallystick_ledger.limits import ID_BYTES
 from tallystick_node.fatal_errors import fatal
 from tallystick_node.limits import ID_SPAN_BITS
+from tallystick_node.storage.card_index import CardRows
 from tallystick_node.storage.database import Database
 from tallystick_node.storage.membership_changes import MembershipChange, MembershipChangeRows
 from tallystick_node.storage.merkle_tree import Leaves, TreeRows
@@ -35,7 +37,7 @@ _OWNED_ID_BYTES: Final = 32  # id, principal
 _ID_TIME_SHIFT: Final = 80  # the upper 48 of 128 bits are milliseconds
 
 
-class DerivedRows(NameRows, OperatorRows, MembershipChangeRows, TreeRows):
+class DerivedRows(NameRows, CardRows, OperatorRows, MembershipChangeRows, TreeRows):
     """Writes and queries block results and lookup indexes, which replaying the log can rebuild.
 
     Only the apply thread may write. Any thread may read.
@@ -43,6 +45,7 @@ class DerivedRows(NameRows, OperatorRows, MembershipChangeRows, TreeRows):
 
     def __init__(self, database: Database) -> None:
         NameRows.__init__(self, database)
+        CardRows.__init__(self, database)
         OperatorRows.__init__(self, database)
         MembershipChangeRows.__init__(self, database)
         TreeRows.__init__(self, database)
