@@ -1,6 +1,6 @@
 """Converts the log's blocks to history records."""
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Container, Iterable, Iterator, Mapping
 from dataclasses import replace
 from typing import Final
 
@@ -12,6 +12,7 @@ from tallystick_ledger.encoding.block import Block
 from tallystick_ledger.encoding.envelope import Envelope
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.ids import (
+    AccountId,
     LedgerId,
     PrincipalId,
     PublicKey,
@@ -20,7 +21,7 @@ from tallystick_ledger.ids import (
     object_id,
 )
 from tallystick_ledger.limits import RECORD_BYTES
-from tallystick_ledger.records import Kind
+from tallystick_ledger.records import Channel, Grant, Kind, Mandate, Reserve
 from tallystick_ledger.results import OK_RESULT, Cause, Effect, Result, decode_effects
 from tallystick_proto.v1 import ledger_pb2
 
@@ -106,9 +107,21 @@ def _executed(
         )
 
 
-def makers(records: list[HistoryRecord]) -> set[PublicKey]:
-    """Returns the signing keys of the given records that created an object."""
-    return {record.signer for record in records if record.signer and _makes(record)}
+def makers(records: list[HistoryRecord], known: Container[PublicKey]) -> dict[PublicKey, AccountId]:
+    """Returns each new key that created an object, with an account of the key's principal.
+
+    Keys are pruned, but accounts are not, and their owners never change.
+    """
+    found = {}
+    for key, entry in {x.signer: x for x in records if x.signer and _makes(x)}.items():
+        record = None if key in known else entry.record
+        if isinstance(record, Grant):
+            found[key] = record.pool_account
+        elif isinstance(record, Reserve) and record.is_mandated:
+            found[key] = record.payee_account
+        elif isinstance(record, Reserve | Mandate | Channel):
+            found[key] = record.payer_account
+    return found
 
 
 def with_made(

@@ -21,7 +21,7 @@ from tallystick.transport.nodes import GET_BLOCKS, LIST_RECORDS
 from tallystick_ledger.ids import AccountId, PrincipalId, PublicKey
 from tallystick_ledger.limits import ID_BYTES
 from tallystick_ledger.signing.keys import SigningKey
-from tallystick_ledger.state_rows import KeyRow
+from tallystick_ledger.state_rows import AccountRow
 from tallystick_proto.v1 import ledger_pb2
 
 
@@ -167,9 +167,11 @@ class History(Resource):
                 return
             for behind, records in parts_of(answer.blocks):
                 next_sequence = behind
-                unknown = list(makers(records) - principals.keys())
-                keys = await rows.get(KeyRow, unknown, signer=signer, deadline_s=deadline_s)
-                owners = [None if key is None else key.principal for key in keys]
+                unknown = makers(records, principals)
+                accounts = await rows.get(
+                    AccountRow, [*unknown.values()], signer=signer, deadline_s=deadline_s
+                )
+                owners = [None if row is None else row.owner for row in accounts]
                 principals |= zip(unknown, owners, strict=True)
                 yield [
                     with_made(record, ledger_id, principals)
