@@ -173,9 +173,9 @@ def _priced_again(
             advice="Add the account (tallystick account add NAME ID), or check -k and the "
             "sequence number.",
         )
-    charge, before, at_ns = charge_at(opened, cited, account)
-    bills = Bills(opened)
-    bills.learn([charge])
+    charge, before, entry = charge_at(opened, cited, account)
+    bills, at_ns = Bills(opened), entry.timestamp_ns
+    bills.learn_from_history(account, [entry])
     priced = bills.priced(charge, at_ns)
     if priced is None:
         raise InvalidArgument(

@@ -117,7 +117,7 @@ def export(
     """
     period = period_of(start, end, zone)
     with options.session(owner=owner_of(account, principal)) as opened:
-        accounts = accounts_of(opened, account, principal)
+        accounts = accounts_of(opened, account, principal, period)
         with projection(opened, accounts, rebuild=rebuild) as kept:
             compared = compare(opened.client, kept, accounts)
             if compared.differing:
@@ -156,7 +156,7 @@ class _Job:
         export.
         """
         exported = list(self._exported())
-        grants = names_of_grants(self.opened, self.kept, self.accounts)
+        grants = names_of_grants(self.opened, self.kept, self.accounts, self.period)
         names = _names(self.opened, grants)
         zone, reader = self.period.zone, self.reader
         if kind is Format.PARQUET:

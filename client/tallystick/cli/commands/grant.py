@@ -29,13 +29,14 @@ from tallystick.cli.support.output import CommandFailed, Report, Table, age, fie
 from tallystick.cli.support.posted_records import read_back
 from tallystick.cli.support.report_period import RebuildOption, projection
 from tallystick.cli.support.session import Session
+from tallystick.cli.support.sponsored_grants import sponsored_grants
 from tallystick.errors import InvalidArgument
 from tallystick.keys.keyfile import Signer
 from tallystick.resources.grants import GrantState
 from tallystick.statements._expiries import DAY_NS
 from tallystick.statements.grant_report import Gathered, GrantReport, gather
 from tallystick_ledger.ids import NO_ID, AccountId, GrantId, ListId, PrincipalId, grant_account
-from tallystick_ledger.limits import RATIO_UNITS
+from tallystick_ledger.limits import CORRECTION_WINDOW_NS, RATIO_UNITS
 from tallystick_ledger.records import ClawBack, Grant
 from tallystick_ledger.state_rows import GrantStatus
 
@@ -189,7 +190,9 @@ def renew(
     """
     grant_id = GrantId(id_of("grant", grant))
     with options.session(sends=True, owner=partial(_sponsors, grant_id)) as opened:
-        old, now_ns = _of_sponsor(opened, None, [grant_id])[0].terms, time.time_ns()
+        now_ns = time.time_ns()
+        # Not a pruned one: the idempotency key of an earlier renewal may be gone too.
+        old = _of_sponsor(opened, None, [grant_id], now_ns - CORRECTION_WINDOW_NS)[0].terms
         if old.status is GrantStatus.CLAWED_BACK:
             raise InvalidArgument(
                 f"The grant {grant_id.hex()} was ended or renewed.",
@@ -313,19 +316,15 @@ def report(
 
 
 def _of_sponsor(
-    opened: Session, sponsor: PrincipalId | None, wanted: list[GrantId]
+    opened: Session, sponsor: PrincipalId | None, wanted: list[GrantId], from_ns: int = 0
 ) -> list[GrantState]:
     principal = opened.client.principal if sponsor is None else sponsor
-    theirs = {
-        each.terms.grant: each
-        for each in opened.client.grants(principal)
-        if each.sponsor == principal
-    }
+    theirs = {each.grant: each for each in sponsored_grants(opened.client, principal, from_ns)}
     for grant in wanted:
         if grant not in theirs:
             raise InvalidArgument(
-                f"Grant {grant.hex()} not found for this sponsor. It may have ended and been "
-                "pruned.",
+                f"Grant {grant.hex()} not found for this sponsor."
+                + (" It may have ended and been pruned." if from_ns else ""),
                 advice="Run `tallystick grant list --all` to see the grants, or select the "
                 "sponsor with --principal.",
             )

@@ -67,7 +67,7 @@ def statement(
     """
     period = period_of(start, end, zone)
     with options.session(owner=owner_of(account, principal)) as opened:
-        accounts = accounts_of(opened, account, principal)
+        accounts = accounts_of(opened, account, principal, period)
         with projection(opened, accounts, rebuild=rebuild) as kept:
             compared = compare(opened.client, kept, accounts)
             made = [
@@ -75,7 +75,7 @@ def statement(
                 for each in accounts
             ]
             names = Names.of(opened)
-            names.more = names_of_grants(opened, kept, accounts)
+            names.more = names_of_grants(opened, kept, accounts, period)
         options.print(_report(opened, made, compared, period, names, details=details))
         if not _is_right(made, compared):
             raise CommandFailed(

@@ -2,11 +2,12 @@
 
 A CAPTURE or METER record holds only quantities and name IDs. The prices are in the rate card or
 quote that the record or its hold refers to. The terms of a pruned hold come from the RESERVE record
-in the account's history. The prices of a pruned quote are unavailable.
+in the account's history, and a pruned quote from the first record that used it.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from itertools import islice
 
 from tallystick.cli.support.posted_records import afterwards, readable_record
@@ -19,9 +20,11 @@ from tallystick.reading.history import HistoryFilter, HistoryRecord, Outcome
 from tallystick.reading.price_comparison import ListedCard
 from tallystick_ledger.ids import NO_ID, AccountId, CardId, HoldId, NameId, TimestampNs
 from tallystick_ledger.records import Capture, Kind, Meter, Raw, Record, Reserve, ServedUsage
+from tallystick_ledger.records.quote import SignedQuote
 from tallystick_ledger.state_rows import QuoteRow
 
 _LAST = 1 << 16  # sorts after all numbered meters
+_MAX_SEARCHED_RECORDS = 20_000  # keeps commands fast on a busy account
 _Charge = Capture | Meter
 
 
@@ -42,7 +45,7 @@ class Bills:
     opened: Session
     _holds: dict[HoldId, tuple[CardId, NameId, TimestampNs]] = field(default_factory=dict)
     _cards: dict[tuple[CardId, NameId], ListedCard | None] = field(default_factory=dict)
-    _quotes: dict[CardId, QuoteRow | None] = field(default_factory=dict)
+    _quotes: dict[CardId, QuoteRow | SignedQuote | None] = field(default_factory=dict)
 
     def learn(self, records: Iterable[Record | Raw | None]) -> None:
         """Fetches and caches the pricing terms of the holds that `records` capture."""
@@ -58,7 +61,7 @@ class Bills:
                 self._holds[each.hold] = each.card, each.model, row.created_at_ns
 
     def learn_from_history(self, account: AccountId, entries: Sequence[HistoryRecord]) -> None:
-        """Caches the pricing terms of captured holds, searching one page of account history for
+        """Caches the pricing terms of captured holds, searching the account's history for
         holds no longer in the ledger's state.
         """
         records = [(entry, readable_record(entry)) for entry in entries if entry.ok]
@@ -70,17 +73,33 @@ class Bills:
         }
         if not missing:
             return
-        wanted = HistoryFilter(
-            (Kind.RESERVE,), Outcome.EXECUTED, until_ns=max(missing.values()) + 1
-        )
-        found = self.opened.client.history(
-            account, wanted=wanted, page_size=MAX_PAGE_RECORDS, with_conts=True
-        )
-        for entry in (*entries, *afterwards(lambda: list(islice(found, MAX_PAGE_RECORDS)), [])):
-            record = readable_record(entry) if entry.made in missing else None
-            if isinstance(record, Reserve) and (terms := record.terms) is not None:
-                card = CardId(terms.card if any(terms.card) else terms.quote)
-                self._holds[HoldId(entry.made)] = card, terms.model, entry.timestamp_ns
+        unknown, until_ns = set[bytes](missing), max(missing.values()) + 1
+        self._search(sorted(entries, key=lambda each: -each.sequence), unknown)
+        for kind in (Kind.RESERVE, Kind.METER):  # a METER may have been a quote's first use
+            if unknown:
+                wanted = HistoryFilter((kind,), Outcome.EXECUTED, until_ns=until_ns)
+                found = self.opened.client.history(
+                    account, wanted=wanted, page_size=MAX_PAGE_RECORDS, with_conts=True
+                )
+                searched = islice(found, _MAX_SEARCHED_RECORDS)
+                afterwards(partial(self._search, searched, unknown), None)
+            unknown.difference_update(missing)
+
+    def _search(self, entries: Iterable[HistoryRecord], missing: set[bytes]) -> None:
+        """Reads back in time until it has the `missing` holds' terms, and their pruned quotes."""
+        for entry in entries:
+            record = readable_record(entry) if entry.ok else None
+            if isinstance(record, Reserve) and record.terms and entry.made in missing:
+                terms = record.terms
+                self._holds[HoldId(entry.made)] = terms.priced_by, terms.model, entry.timestamp_ns
+                missing.remove(entry.made)
+                if any(terms.quote) and self._quote(terms.priced_by) is None:
+                    missing.add(terms.quote)
+            if isinstance(record, Reserve | Meter) and record.quote:
+                self._quotes[CardId(record.quote.quote_id)] = record.quote
+                missing.discard(record.quote.quote_id)
+            if not missing:
+                return
 
     def model(self, record: Record | Raw | None) -> NameId | None:
         if isinstance(record, Meter):
@@ -139,7 +158,7 @@ class Bills:
         ]
         return f"{texts[model]}: {', '.join(parts)} a million"
 
-    def _quote(self, quote: CardId) -> QuoteRow | None:
+    def _quote(self, quote: CardId) -> QuoteRow | SignedQuote | None:
         if quote not in self._quotes:
             read = self.opened.client.rows.get
             (self._quotes[quote],) = afterwards(lambda: read(QuoteRow, [quote]), [None])

@@ -16,7 +16,7 @@ from tallystick.keys.keyfile import Signer
 from tallystick.limits import MAX_PAGE_RECORDS
 from tallystick.reading.history import HistoryFilter, HistoryRecord, Outcome
 from tallystick.reading.reused_references import KINDS
-from tallystick_ledger.ids import AccountId, SequenceNumber, TimestampNs
+from tallystick_ledger.ids import AccountId, SequenceNumber
 from tallystick_ledger.records import Capture, Meter, Raw, Record, ServedUsage, Transfer
 from tallystick_ledger.results import Cause, Effect
 from tallystick_ledger.state_rows import AccountRow
@@ -56,8 +56,8 @@ def cited_account(
 
 def charge_at(
     opened: Session, sequence: int, account: AccountId
-) -> tuple[Capture | Meter, ServedUsage, TimestampNs]:
-    """Returns the charge at `sequence` with its usage and timestamp.
+) -> tuple[Capture | Meter, ServedUsage, HistoryRecord]:
+    """Returns the charge at `sequence` with its usage and its history entry.
 
     Raises:
         InvalidArgument: The record is not a CAPTURE or METER with usage.
@@ -71,7 +71,7 @@ def charge_at(
             f"Cannot reprice record {sequence}: it has no usage.",
             advice="Refund an amount instead: tallystick refund.",
         )
-    return record, usage, found.timestamp_ns
+    return record, usage, found
 
 
 def find_own_record(opened: Session, sequence: int) -> tuple[AccountId, HistoryRecord] | None:
@@ -97,7 +97,6 @@ def find_earlier_use(
     signer's other accounts.
     """
     client, reference = opened.client, getattr(refused, "reference", 0)
-    keys = {client.signer.public_key, *(row.key for row in afterwards(client.keys, []))}
     kinds = tuple(kind for kind in KINDS if kind >> 8 == refused.GROUP)
     wanted = HistoryFilter(kinds, Outcome.EXECUTED)
     entries = (
@@ -108,8 +107,10 @@ def find_earlier_use(
         )
     )
     for entry in islice(entries, _MAX_SEARCHED_RECORDS):
-        record = readable_record(entry) if entry.ok and entry.signer in keys else None
-        if getattr(record, "unique", False) and getattr(record, "reference", 0) == reference:
+        record = readable_record(entry) if entry.ok else None
+        is_same = getattr(record, "unique", False) and getattr(record, "reference", 0) == reference
+        # Only the signer's principal can read an envelope, even after its key was pruned.
+        if is_same and posted_at(client, entry.sequence, client.signer).record is not None:
             return entry
     return None
 

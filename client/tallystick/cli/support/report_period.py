@@ -11,6 +11,7 @@ from typing import Annotated, Final, TypeAlias
 import typer
 
 from tallystick.cli.support.session import Owns, Session
+from tallystick.cli.support.sponsored_grants import sponsored_grants
 from tallystick.errors import InvalidArgument
 from tallystick.resources.grants import GrantState
 from tallystick.statements.export_rows import Exported
@@ -90,10 +91,13 @@ def owner_of(accounts: list[str] | None, principal: str) -> str | Owns | None:
     return lambda opened, signer: signer.principal == opened.book.principal(principal)
 
 
-def accounts_of(opened: Session, accounts: list[str] | None, principal: str) -> list[AccountId]:
+def accounts_of(
+    opened: Session, accounts: list[str] | None, principal: str, period: Period | None = None
+) -> list[AccountId]:
     """Resolves `--account` and `--principal` to a list of distinct account IDs.
 
-    A principal's accounts include those of the grants that it sponsors.
+    A principal's accounts include those of the grants that it sponsored in `period`, or
+    without one, of those that the ledger has not pruned.
 
     Raises:
         InvalidArgument: No account was given, or the principal has none in the address book.
@@ -104,7 +108,7 @@ def accounts_of(opened: Session, accounts: list[str] | None, principal: str) -> 
         noted = [entry.id for entry in opened.book.accounts.values()]
         rows = opened.client.accounts.get_many(noted)
         mine = [row.account for row in rows if row is not None and row.owner == owner]
-        mine += [grant_account(each.terms.grant) for each in _given_by(opened, owner)]
+        mine += [grant_account(each.terms.grant) for each in _given_by(opened, owner, period)]
         if not mine:
             raise InvalidArgument(
                 f"The address book has no account of {principal} that this key can read.",
@@ -147,20 +151,26 @@ def exported_of(
         )
 
 
-def _given_by(opened: Session, principal: PrincipalId) -> list[GrantState]:
+def _given_by(opened: Session, principal: PrincipalId, period: Period | None) -> list[GrantState]:
+    if period is not None:
+        return sponsored_grants(opened.client, principal, period.from_ns, period.to_ns)
     return [each for each in opened.client.grants(principal) if each.sponsor == principal]
 
 
 def names_of_grants(
-    opened: Session, kept: Projection, accounts: Iterable[AccountId]
+    opened: Session, kept: Projection, accounts: Iterable[AccountId], period: Period
 ) -> dict[AccountId, str]:
     found = {}
     followed = [state for each in accounts if (state := kept.followed(each)) is not None]
+    shown, bounds = {state.account for state in followed}, (period.from_ns, period.to_ns)
     for state in followed:
+        if funded := kept.given(state.account):
+            others = (AccountId(x.counterparty) for x in kept.postings(state.account, *bounds))
+            shown.update(each for each in others if each in funded)
         for grant, payer in kept.sponsored(state.account).items():
             found[grant] = f"grant for {opened.book.account_name(payer)}"
     for owner in dict.fromkeys(state.owner for state in followed):
-        for given in _given_by(opened, owner):
+        for given in sponsored_grants(opened.client, owner, *bounds, among=[*shown]):
             grantee = opened.book.principal_name(given.terms.grantee)
             found[grant_account(given.terms.grant)] = f"grant for {grantee}"
     return found
