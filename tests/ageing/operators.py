@@ -1,0 +1,34 @@
+"""The record kinds that operators and nodes sign."""
+
+from tests.ageing.ledger import Ledger
+
+from tallystick import PrincipalType, Scope
+from tallystick_ledger import rules
+from tallystick_ledger.records import Authority, AuthorityOperation, Quorum
+
+
+def set_up(ledger: Ledger) -> None:
+    """Upgrades the rules, and adds a second operator."""
+    ledger.client.rules.upgrade(rules.NEWEST, [ledger.client.rules.approve(rules.NEWEST)])
+    ledger.register("deputy", PrincipalType.OPERATOR)
+
+
+def burst(ledger: Ledger) -> None:
+    client, deputy = ledger.client, ledger.keys["deputy"]
+    client.accounts.suspend("buyer.EUR", "inquiry", signer=deputy)
+    client.accounts.resume("buyer.EUR", "inquiry", signer=deputy)
+    client.rules.remember_references(ledger.rng.randrange(30, 120), signer=deputy)
+    client.send(Quorum(2))
+    client.accounts.suspend("seller.EUR", "a proposal that expires")
+    client.send(Quorum(1))
+    client.orders.sign(client.orders()[-1], signer=deputy)
+    ledger.keys["deputy"] = successor = ledger.add_key("deputy", Scope.OPERATE)
+    client.keys.revoke(deputy.public_key, signer=successor)
+
+
+def change_nodes(ledger: Ledger) -> None:
+    """Replaces a node with one that copies the sealed log, and approves a CA for a moment."""
+    ledger.command(f"cluster replace --node {ledger.rng.choice(ledger.layout.nodes).raft_id}")
+    certificate_hash = ledger.rng.randbytes(32)
+    for operation in (AuthorityOperation.ADD, AuthorityOperation.END):
+        ledger.client.send(Authority(operation, certificate_hash))

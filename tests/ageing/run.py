@@ -1,0 +1,126 @@
+"""The schedule of a run. `python -m tests.ageing` starts this module under the test's clock.
+
+Each burst is on the last day of a month, so that the month's reports are final while its records
+are still new.
+"""
+
+import os
+import random
+import re
+import sys
+import time
+from contextlib import ExitStack
+from datetime import UTC, datetime
+
+from tests.ageing import clock, coverage, operators
+from tests.ageing.hub import LOG, Hub
+from tests.ageing.ledger import Ledger
+from tests.ageing.pages import Pages
+from tests.ageing.past import Past
+from tests.ageing.reads import LogReads, StateReads
+from tests.ageing.renewals import Renewals
+from tests.ageing.replay import Replay
+from tests.ageing.reports import Reports
+from tests.ageing.traffic import Traffic
+
+from tallystick_cluster.interrupts import ended_by_signals
+from tallystick_cluster.pki import NODE_LIFETIME
+
+_MONTHS = 36
+_REVIEW_EVERY = 2  # bursts
+# TLS uses the real clock. With this start, both the first certificates and their renewals are valid
+# today. The last months of the run lie in the future.
+_START_DAYS_AGO = NODE_LIFETIME.days - 5
+
+
+class Run:
+    def __init__(self, stack: ExitStack, seed: int, burst_count: int) -> None:
+        self.rng = rng = random.Random(seed)
+        clock.jump(-_START_DAYS_AGO * clock.DAY_S - time.time() % clock.DAY_S)
+        # The second burst corrects charges of the first.
+        offsets = [0, 1, *sorted(rng.sample(range(2, _MONTHS), burst_count - 3)), _MONTHS]
+        self.months = [clock.Month.current() + each for each in offsets]
+        # Reads have their own generator, because their number depends on timing.
+        self.past = past = Past(random.Random(seed))
+        self.ledger = ledger = Ledger(stack, rng)
+        self.traffic = Traffic(ledger, burst_count)
+        operators.set_up(ledger)
+        self.hub = hub = Hub(ledger)
+        self.replay = Replay(ledger)
+        self.log = LogReads(ledger, self.replay, past)
+        self.state = StateReads(ledger, self.replay, past)
+        self.reports = Reports(ledger, self.traffic, hub, past)
+        self.pages = Pages(ledger, hub, past)
+        self.renewals = Renewals(ledger, hub, self.pages, past)
+
+    def age(self) -> None:
+        self.hub.start()
+        for number, month in enumerate(self.months, 1):
+            self._jump_to(month.last)
+            if number == 2:
+                operators.change_nodes(self.ledger)
+                self.renewals.drain_float()
+            self._burst()
+            if number in range(3, len(self.months) + 1, _REVIEW_EVERY):
+                self.past.review()
+            self.state.check()
+            self.ledger.check_nodes()
+            print(f"{month.last}: {self.replay.state.next_sequence_number - 1:,} records")
+        self.hub.stop_and_delete_caches()
+        self.ledger.restart()
+        self.hub.start()
+        self.pages.log_out()
+        self.reports.check_present()
+        self.pages.check_present()
+        self.past.review_oldest()
+        self.state.check()
+        self.ledger.check_nodes()
+
+    def _jump_to(self, day) -> None:
+        moment = datetime(day.year, day.month, day.day, self.rng.randrange(3, 20), tzinfo=UTC)
+        self.renewals.run_until(moment)
+        clock.jump_to(moment)
+        self.pages.log_out()
+
+    def _burst(self) -> None:
+        self.traffic.burst()
+        operators.burst(self.ledger)
+        self.hub.burst()
+        for reader in (self.log, self.reports, self.pages):
+            reader.remember()
+
+    def conclude(self) -> None:
+        with self.past.checking("coverage"):
+            gaps = coverage.gaps(self.ledger, self.replay)
+            assert not gaps, "; ".join(gaps)
+        for log in (LOG, *self.ledger.directory.glob("node-*/node.log")):
+            with self.past.checking(str(log)):
+                found = re.search(r"(?s)(Traceback|ERROR Unexpected).{,2000}", log.read_text())
+                assert not found, found[0]
+        print(
+            f"{sum(map(len, self.replay.deleted.values())):,} rows pruned, "
+            f"{min(coverage.segment_counts(self.ledger).values())} segments on each node, "
+            f"{self.renewals.count} renewals, {self.past.compared_count:,} responses compared"
+        )
+
+
+def main(seed: int, burst_count: int) -> int:
+    started_s = time.monotonic()
+    with ended_by_signals(), ExitStack() as stack:
+        run = Run(stack, seed, burst_count)
+        try:
+            run.age()
+        except Exception:
+            print(f"The hub's log ends with:\n{LOG.read_text()[-2_000:]}")
+            run.ledger.check_nodes()
+            raise
+        run.conclude()
+    print(
+        f"Seed {seed}: {len(run.past.faults)} faults, in {time.monotonic() - started_s:.0f} s "
+        f"and {sum(os.times()[:4]):.0f} s of processor time"
+    )
+    return 1 if run.past.faults else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main(*map(int, sys.argv[1:])))
