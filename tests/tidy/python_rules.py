@@ -99,7 +99,7 @@ SDK_LAYERS: Final = """
 COMMAND: Final = ("client/tallystick/cli/*",)
 _COMMAND_LINE: Final = frozenset({"rich", "typer"})
 # The third-party modules available to each package: see the extras in pyproject.toml.
-_SDK: Final = frozenset({"google", "grpc", "nacl", "pydantic", "pydantic_settings"})
+_SDK: Final = frozenset({"google", "grpc", "nacl", "pydantic", "pydantic_settings", "tomlkit"})
 _NODE: Final = frozenset(
     {
         "cryptography",
@@ -119,7 +119,7 @@ THIRD_PARTY: Final[dict[str, frozenset[str]]] = {
     "tallystick": _SDK | {"h11", "pyarrow"},  # pyarrow is an extra, loaded where it is used
     "tallystick_node": _SDK | _NODE,
     "tallystick_cluster": _SDK | _NODE | _CLUSTER | {"pytest"},  # pytest loads `testing` itself
-    "tallystick_admin": _SDK | _NODE | _CLUSTER | _S3 | {"tomlkit"},
+    "tallystick_admin": _SDK | _NODE | _CLUSTER | _S3,
     "tallystick_demo": _SDK | _NODE | _CLUSTER,
 }
 

@@ -66,6 +66,7 @@ class Database:
         self.is_remote = bool(url)
         self._ciphers: dict[bytes, Cipher] = {}
         path = file or directory / SQLITE_FILE
+        self._set_deadlines: Callable[[Connection, float], None] | None
         self._engine, self._set_deadlines = _postgresql(url) if url else (_sqlite(path), None)
         self._finalizer = weakref.finalize(self, self._engine.dispose)
         self._is_open = False

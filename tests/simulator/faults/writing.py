@@ -39,7 +39,7 @@ def answers_on_a_link_go_to_the_newest_message(patch: pytest.MonkeyPatch) -> Non
 
 @planted(says="has got ., and . was acknowledged", scene=answers.a_payer_asks_a_day_later)
 def old_envelopes_are_not_looked_up(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(Store, "find_id", lambda *_: None)
+    patch.setattr(Store, "uses_of_id", lambda *_: ())
 
 
 @planted(says="TOO_LATE was said of", scene=answers.a_payment_expires_under_way)
