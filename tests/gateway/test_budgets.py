@@ -74,6 +74,19 @@ async def test_uploads_count_against_a_key_and_its_children_only(place, hub, mem
         assert (await chat(place, gateway, child, **large)).status == 200
 
 
+async def test_connections_serve_again_after_their_refused_uploads_are_discarded(place):
+    async def upload():
+        reader, writer = await begin(stack, gateway, "wrong", MB)
+        writer.write(b" " * (MB - 1))
+        await reader.readuntil(b"invalid_api_key")
+        writer.write(b" GET /none HTTP/1.1\r\nHost: x\r\n\r\n")
+        await reader.readuntil(b"unknown_url")
+
+    async with Gateway(place.settings()) as gateway, asyncio.timeout(60):
+        with ExitStack() as stack:
+            await asyncio.gather(upload(), upload(), upload())
+
+
 async def test_a_key_that_is_revoked_before_the_body_arrives_gets_401(place, memory):
     body = json.dumps(MODEL | {"messages": HELLO}).encode()
     async with Gateway(place.settings()) as gateway:

@@ -6,6 +6,7 @@ when there are too many, the oldest is closed: first among those that never had 
 """
 
 import asyncio
+from collections import deque
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any, Final, NoReturn
@@ -18,6 +19,7 @@ from tallystick_gateway.errors import ApiError
 from tallystick_gateway.json_codec import dumps
 
 CONNECTION: Final = "tallystick.connection"  # its key in the ASGI scope's state
+_READ_BYTES: Final = 256 << 10  # what the event loop reads from a socket at a time
 _TOO_LARGE: Final = dumps(
     ApiError(
         431, "headers_too_large", f"The request headers exceed {limits.MAX_HEADER_BYTES:,} bytes."
@@ -38,13 +40,27 @@ class IdleConnections:
         self._capacity = capacity
         self._unused: dict[Connection, float] = {}
         self._used: dict[Connection, float] = {}
-        self._discarded_until = 0.0
+        self._discarding: deque[Connection] = deque()
 
-    def discard(self, size_bytes: int, now: float) -> float:
-        """Counts bytes of a refused request, and returns when its connection may read again."""
-        start = max(self._discarded_until, now)
-        self._discarded_until = start + size_bytes / limits.DISCARDED_BYTES_PER_S
-        return self._discarded_until
+    def discard_later(self, connection: "Connection") -> None:
+        """Pauses a connection that is still sending a refused request. These take turns to read."""
+        connection.flow.pause_reading()
+        self._discarding.append(connection)
+        if len(self._discarding) == 1:
+            self._schedule_discard()
+
+    def _schedule_discard(self) -> None:
+        delay_s = _READ_BYTES / limits.DISCARDED_BYTES_PER_S
+        asyncio.get_running_loop().call_later(delay_s, self._discard_next)
+
+    def _discard_next(self) -> None:
+        while self._discarding:
+            connection = self._discarding.popleft()
+            if not connection.transport.is_closing():
+                connection.flow.resume_reading()
+                break
+        if self._discarding:
+            self._schedule_discard()
 
     def add(self, connection: "Connection", *, has_served: bool) -> None:
         self.remove(connection)
@@ -120,12 +136,7 @@ class Connection(HttpToolsProtocol):
             if self.transport.is_closing():
                 return
         if self._is_in_body and self.cycle.response_complete:
-            self.flow.pause_reading()
-            self.loop.call_at(self._idle.discard(len(data), self.loop.time()), self._resume)
-
-    def _resume(self) -> None:
-        if not self.transport.is_closing():
-            self.flow.resume_reading()
+            self._idle.discard_later(self)
 
     def _parse(self, data: bytes) -> None:
         super().data_received(b"")  # cancels uvicorn's keep-alive timer
@@ -202,6 +213,8 @@ class Connection(HttpToolsProtocol):
         """Restarts the connection's idle timer after a response."""
         self.cycle.body = bytearray()  # what a refused request has already sent
         super().on_response_complete()
+        if self._is_in_body and not self.transport.is_closing():
+            self._idle.discard_later(self)
         self._mark_idle()
 
     def pause_writing(self) -> None:
