@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from tallystick.reading.history import HistoryRecord
 from tallystick.statements.posting import CHARGES, GIVES_BACK, Side, postings_of
 from tallystick_ledger.ids import AccountId
+from tallystick_ledger.records import Extend
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,6 +44,10 @@ def amounts_of(entry: HistoryRecord, account: AccountId) -> Amounts:
         sum(each.amount for each in debits if each.cause in GIVES_BACK),
         sum(each.amount for each in debits if each.cause in CHARGES),
     )
+
+
+def added_to_hold(entry: HistoryRecord) -> int:
+    return record.additional if isinstance(record := entry.record, Extend) else 0
 
 
 def billed(price: int, held: int) -> int:

@@ -126,10 +126,9 @@ class Sync:
             yield
 
     def _continues(self, state: Followed, page: Sequence[HistoryRecord]) -> bool:
-        """Whether a page starts with the last applied entry."""
-        if not page or page[0].timestamp_ns != state.resume_ns - 1:
-            return False
-        return all(self._matches(state.account, page[0]))
+        """Whether a page has the last applied entry."""
+        last = next((each for each in page if each.timestamp_ns == state.resume_ns - 1), None)
+        return last is not None and all(self._matches(state.account, last))
 
     def _first_lost_ns(self, state: Followed) -> int:
         self._rows([state.account])  # a key that may not read the account sees no history either

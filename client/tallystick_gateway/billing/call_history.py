@@ -29,10 +29,9 @@ from tallystick import (
     Reserve,
     Signer,
 )
-from tallystick.statements._charges import amounts_of, billed
+from tallystick.statements._charges import added_to_hold, amounts_of, billed
 from tallystick_gateway import limits, refusals
 from tallystick_gateway.billing.payer import Payee, Payer
-from tallystick_ledger.records import Extend
 
 _T = TypeVar("_T")
 _KINDS: Final = (Kind.RESERVE, Kind.EXTEND, Kind.CAPTURE)
@@ -216,9 +215,8 @@ def _calls_of_hold(payer: Payer, view: View, entries: list[HistoryRecord]) -> It
         return
     held, charged = int(reserve.maximum), 0
     for entry in entries[1:]:
-        if isinstance(record := entry.record, Extend):
-            held += record.additional
-        elif isinstance(record, Capture) and _is_charge(entry):
+        held += added_to_hold(entry)
+        if isinstance(record := entry.record, Capture) and _is_charge(entry):
             cost = billed(record.amount, held) - charged
             paid, charged = amounts_of(entry, view.account).payer_share, charged + cost
             sold = reserve.payee_account, reserve.terms.model
