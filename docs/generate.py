@@ -19,7 +19,7 @@ from tallystick_ledger import records, state_rows
 from tallystick_ledger.codes import Code
 from tallystick_ledger.encoding.binary_layout import Field, Layout
 from tallystick_ledger.state_rows.read_permissions import READERS
-from tallystick_node.clients.access import RULES, Rule, Token
+from tallystick_node.clients.access import RULES, AccessRule, TokenRequirement
 
 PAGES: Final = tuple(sorted(Path(__file__).parent.rglob("*.md")))
 MARKED: Final = re.compile(
@@ -90,11 +90,11 @@ def _codes() -> Iterator[str]:
 def _calls() -> Iterator[str]:
     """Yields the table of RPCs and their access rules."""
     proofs = {
-        Token.NONE: "none",
-        Token.ON_DEMAND: "read token for some requests",
-        Token.REQUIRED: "read token",
+        TokenRequirement.NONE: "none",
+        TokenRequirement.ON_DEMAND: "read token for some requests",
+        TokenRequirement.REQUIRED: "read token",
     }
-    alike: dict[tuple[str, Rule], list[str]] = {}
+    alike: dict[tuple[str, AccessRule], list[str]] = {}
     for path, rule in RULES.items():
         _, service, name = path.split("/")
         alike.setdefault((service, rule), []).append(f"`{name}`")

@@ -49,7 +49,7 @@ from tallystick_loadtests.swarm.client import (  # noqa: E402
 from tallystick_loadtests.swarm.directory import (  # noqa: E402
     DIRECTORY_VARIABLE,
     LoadDirectory,
-    Told,
+    WorkerStats,
 )
 from tallystick_loadtests.swarm.envelope_pool import Pool, bulk_pool, single_pool  # noqa: E402
 from tallystick_loadtests.swarm.local_cluster import TemporaryLoad, verify  # noqa: E402
@@ -97,14 +97,14 @@ class Load:
         """Writes the worker's statistics and acknowledged envelopes to the load directory."""
         pools = (self.singles, self.bulks)
         late = sum(pool.signed_late for pool in pools)
-        told = Told(
+        told = WorkerStats(
             signed=sum(pool.signed for pool in pools) - late,
             signed_late=late,
             cpu_s=time.process_time() - self._cpu_s,
             wall_s=time.perf_counter() - self._started_s,
             transfers=self.transfers,
         )
-        self.directory.tell(told, self.acknowledged)
+        self.directory.write_stats(told, self.acknowledged)
         self.movements.write(self.directory.path)
 
 

@@ -97,11 +97,11 @@ class AsyncClient(AsyncOldNames):
         super().__init_subclass__(**more)
         cls._replaced = replaced_methods(cls)
 
-    def _share(self, connection: Connection) -> Self:
+    def _bind_connection(self, connection: Connection) -> Self:
         """Binds the client to a connection, and applies a subclass's overrides of legacy method
         aliases.
         """
-        super()._share(connection)
+        super()._bind_connection(connection)
         if type(self).draft is not ClientCore.draft:
             vars(connection)["draft"] = self.draft
             connection.has_other_drafts = True
@@ -222,7 +222,7 @@ class AsyncClient(AsyncOldNames):
         waiting: list[asyncio.Future[Receipt]] = []
         for each in envelopes:
             stored = self._connection.stored(each, principal, signer)
-            await self._connection.submitter.room()
+            await self._connection.submitter.wait_for_room()
             give_up_at = self._connection.submitter.give_up_at(stored, deadline_s)
             waiting.append(self._connection.submitter.enqueue(stored, give_up_at))
         outcomes: list[Receipt | TallystickError] = []
@@ -268,7 +268,7 @@ class AsyncClient(AsyncOldNames):
         """
         if not isinstance(envelope, OutcomeUnknown | Stored):
             return await self.get_envelope(envelope, signer=signer, deadline_s=deadline_s)
-        return await self._connection.witnesses.find(
+        return await self._connection.confirmer.find(
             envelope_request(envelope.envelope_id, envelope.principal),
             self._connection.signers.key_to_read(signer, envelope.principal),
             self._connection.within_s(deadline_s),
@@ -317,7 +317,7 @@ class AsyncClient(AsyncOldNames):
         request = envelope_request(by, principal)
         request.options.stale = stale
         key = self._connection.signers.key_to_read(signer, principal)
-        return await self._connection.witnesses.find(
+        return await self._connection.confirmer.find(
             request, key, self._connection.within_s(deadline_s)
         )
 
@@ -350,7 +350,7 @@ class AsyncClient(AsyncOldNames):
             request, key, self._connection.within_s(deadline_s), endpoint
         )
         if endpoint is None:
-            await self._connection.witnesses.note_time(status.log_time_ns)
+            await self._connection.confirmer.observe_time(status.log_time_ns)
         return status
 
     async def health(

@@ -13,7 +13,7 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Self
 
 from tallystick.async_client import AsyncClient
-from tallystick.base.blocking_calls import Blocking, awaited, run, start, waits
+from tallystick.base.blocking_calls import Blocking, as_coroutine, run, start, waits
 from tallystick.base.connection import Connection
 from tallystick.blocking_groups import BlockingOldNames
 from tallystick.holding.blocking_hold import BlockingHold
@@ -40,7 +40,7 @@ class Client(BlockingOldNames, Blocking[AsyncClient]):
 
     def stream(self) -> "BlockingStream":
         """Returns a context manager for bulk submission. See `AsyncClient.stream`."""
-        return BlockingStream(run(_opened(self._twin)))
+        return BlockingStream(run(_open_stream(self._twin)))
 
     def __enter__(self) -> Self:
         """Returns the client."""
@@ -55,10 +55,10 @@ class Client(BlockingOldNames, Blocking[AsyncClient]):
         """Closes the client."""
         self.close()
 
-    def _share(self, connection: Connection) -> Self:
+    def _bind_connection(self, connection: Connection) -> Self:
         twin = AsyncClient.__new__(AsyncClient)
-        self._twin = twin._share(connection)  # noqa: SLF001 - a client, too
-        return super()._share(connection)
+        self._twin = twin._bind_connection(connection)  # noqa: SLF001 - a client, too
+        return super()._bind_connection(connection)
 
 
 class BlockingStream(Blocking[SubmitStream]):
@@ -86,22 +86,22 @@ class BlockingStream(Blocking[SubmitStream]):
         """Sends a message once the limit on in-flight messages allows, and returns a future for its
         outcome.
         """
-        answer = run(_sent(self._twin, message))
-        return start(awaited(answer.future))
+        answer = run(_send_message(self._twin, message))
+        return start(as_coroutine(answer.future))
 
     drain = waits(SubmitStream.drain)
 
 
-async def _opened(client: AsyncClient) -> SubmitStream:
+async def _open_stream(client: AsyncClient) -> SubmitStream:
     return client.stream()  # created in the loop that will run it
 
 
-class _Answer:
+class _FutureWrapper:
     """Wraps a future so that a coroutine can return it without awaiting it."""
 
     def __init__(self, future: "asyncio.Future[MessageOutcome]") -> None:
         self.future = future
 
 
-async def _sent(inner: SubmitStream, message: bytes) -> _Answer:
-    return _Answer(await inner.send(message))
+async def _send_message(inner: SubmitStream, message: bytes) -> _FutureWrapper:
+    return _FutureWrapper(await inner.send(message))

@@ -34,7 +34,7 @@ from tallystick.keys.keyfile import KeyFile, Signer, existing_or_new, write_key_
 from tallystick.profile import KEYS_DIRECTORY
 from tallystick.texts.amounts import parse_amount
 from tallystick.texts.text_files import read_json, read_text, write_text
-from tallystick_ledger.config.settings import complaint
+from tallystick_ledger.config.settings import format_validation_error
 from tallystick_ledger.config.toml_json_parsing import did_you_mean, parse_toml, toml_error
 from tallystick_ledger.encoding.envelope import Envelope
 from tallystick_ledger.errors import LedgerError, SavedTextError
@@ -189,15 +189,15 @@ def read_plan(path: Path) -> Plan:
     """
     text = read_text(path)
     try:
-        return _plan(text, _PlanLines.model_validate(parse_toml(text)))
+        return _build_plan(text, _PlanLines.model_validate(parse_toml(text)))
     except ValidationError as error:
-        found = complaint(_PlanLines, error.errors(), path=path, text=text)
+        found = format_validation_error(_PlanLines, error.errors(), path=path, text=text)
         raise ConfigurationError(f"{found}.") from error
     except SavedTextError as error:
         raise ConfigurationError(f"{path}: {error}.") from error
 
 
-def _plan(text: str, lines: _PlanLines) -> Plan:
+def _build_plan(text: str, lines: _PlanLines) -> Plan:
     units = {symbol: unit.decimals for symbol, unit in lines.units.items()}
     for symbol in units:
         try:
@@ -211,7 +211,7 @@ def _plan(text: str, lines: _PlanLines) -> Plan:
         tuple(lines.labs.names),
         tuple(lines.buyers.names),
         {
-            symbol: _steps(text, symbol, said, units)
+            symbol: _parse_budget(text, symbol, said, units)
             for symbol, said in lines.buyers.budgets.items()
         },
     )
@@ -221,7 +221,7 @@ def _plan(text: str, lines: _PlanLines) -> Plan:
     return plan
 
 
-def _steps(text: str, symbol: str, said: object, units: Mapping[str, int]) -> int:
+def _parse_budget(text: str, symbol: str, said: object, units: Mapping[str, int]) -> int:
     """Parses a budget from the plan and returns it in minor units.
 
     A budget must be a string or an integer, because floats lose precision.
@@ -300,20 +300,22 @@ class SetUp:
         Raises:
             TallystickError: A step failed. Fix the cause and run again.
         """
-        owners = {name: self._registered(name) for name in self.plan.principals}
+        owners = {name: self._ensure_principal(name) for name in self.plan.principals}
         self.principals = {name: owner.principal for name, owner in owners.items()}
         treasury = owners[TREASURY]
         for symbol, decimals in self.plan.units.items():
             record = build(Unit, symbol, decimals, treasury.principal)
-            made = self._once(f"unit {symbol}", self.client.signer, partial(_create, record))
+            made = self._run_step_once(
+                f"unit {symbol}", self.client.signer, partial(_create, record)
+            )
             self._check_decimals(symbol)
             self.units[symbol] = UnitId(made)
         for name in self.plan.labs:
-            self._keys_of(owners[name], Scope.PRICE, Scope.METER)
-            self._accounts_of(owners[name])
+            self._ensure_keys(owners[name], Scope.PRICE, Scope.METER)
+            self._ensure_accounts(owners[name])
         for name in self.plan.business_units:
-            self._keys_of(owners[name], Scope.SPEND)
-            self._accounts_of(owners[name])
+            self._ensure_keys(owners[name], Scope.SPEND)
+            self._ensure_accounts(owners[name])
             self._fund(name, treasury)
         self._register_words(owners)
 
@@ -328,7 +330,7 @@ class SetUp:
                 advice="Correct the plan, or register a unit with a different symbol.",
             )
 
-    def _registered(self, name: str) -> Signer:
+    def _ensure_principal(self, name: str) -> Signer:
         path = self.keys / f"{name}.key"
         held = existing_or_new(path, name)
 
@@ -339,12 +341,14 @@ class SetUp:
             draft.add(build(Principal, kind, held.key.public_key, possession, principal))
             return principal
 
-        principal = PrincipalId(self._once(f"principal {name}", self.client.signer, register))
+        principal = PrincipalId(
+            self._run_step_once(f"principal {name}", self.client.signer, register)
+        )
         if held.principal != principal:
             write_key_file(path, KeyFile(held.key, principal, name), replace=True)
         return Signer(held.key, principal, name)
 
-    def _keys_of(self, owner: Signer, *scopes: Scope) -> None:
+    def _ensure_keys(self, owner: Signer, *scopes: Scope) -> None:
         for scope in scopes:
             name = f"{owner.name}.{scope.name.lower()}"
             path = self.keys / f"{name}.key"
@@ -357,22 +361,22 @@ class SetUp:
                 draft.add(build(Key, operation, public_key, owner.principal, scope, possession))
                 return b""
 
-            self._once(f"key {name}", owner, add)
+            self._run_step_once(f"key {name}", owner, add)
             if held.principal != owner.principal:
                 write_key_file(path, KeyFile(held.key, owner.principal, name), replace=True)
 
-    def _accounts_of(self, owner: Signer) -> None:
+    def _ensure_accounts(self, owner: Signer) -> None:
         for symbol, unit in self.units.items():
             name = f"{owner.name}.{symbol}"
             record = build(Account, AccountOperation.OPEN, unit)
-            made = self._once(f"account {name}", owner, partial(_create, record))
+            made = self._run_step_once(f"account {name}", owner, partial(_create, record))
             self.accounts[name] = (AccountId(made), symbol)
 
     def _fund(self, name: str, treasury: Signer) -> None:
         for symbol, steps in self.plan.budgets.items():
             account, _ = self.accounts[f"{name}.{symbol}"]
             record = build(Issue, self.units[symbol], account, Amount(steps))
-            self._once(f"budget {name}.{symbol}", treasury, partial(_create, record))
+            self._run_step_once(f"budget {name}.{symbol}", treasury, partial(_create, record))
 
     def _register_words(self, owners: Mapping[str, Signer]) -> None:
         """Registers the plan's meter, tier, region and provider names that are missing.
@@ -395,7 +399,7 @@ class SetUp:
                 self.client.names.ensure(missing, signer=owners[name])
                 self.made += [f"name {text}" for _, text in missing]
 
-    def _once(self, step: str, signer: Signer, fill: Callable[[Draft], bytes]) -> bytes:
+    def _run_step_once(self, step: str, signer: Signer, fill: Callable[[Draft], bytes]) -> bytes:
         """Runs a setup step at most once, and returns the ID of the object that the step
         created.
         """
@@ -404,14 +408,14 @@ class SetUp:
             made, sealed = bytes.fromhex(noted["made"]), bytes.fromhex(noted["envelope"])
             if noted["done"] or self._is_taken(sealed, signer):
                 if not noted["done"]:
-                    self._note_done(step, sealed, made)
+                    self._mark_done(step, sealed, made)
                 return made
         draft = self.client.draft(signer)
         made = fill(draft)
         sealed = draft.seal(atomic=True).envelope
         self.journal.note(step, sealed, made, done=False)
         self.client.submit(sealed, signer=signer).require_ok()
-        self._note_done(step, sealed, made)
+        self._mark_done(step, sealed, made)
         return made
 
     def _is_taken(self, sealed: bytes, signer: Signer) -> bool:
@@ -428,7 +432,7 @@ class SetUp:
             return False
         return True
 
-    def _note_done(self, step: str, sealed: bytes, made: bytes) -> None:
+    def _mark_done(self, step: str, sealed: bytes, made: bytes) -> None:
         self.journal.note(step, sealed, made, done=True)
         self.made.append(step)
 

@@ -36,8 +36,8 @@ from tallystick.errors import ConfigurationError
 from tallystick.keys.keyfile import Signer, is_key_file, read_key_file
 from tallystick.texts.hexadecimal import digits_of
 from tallystick.texts.text_files import read_text, write_text
-from tallystick_ledger.config.settings import PREFIX, complaint, misspelt_variable
-from tallystick_ledger.config.text_files import decode_text, tidy_lines
+from tallystick_ledger.config.settings import PREFIX, format_validation_error, misspelt_variable
+from tallystick_ledger.config.text_files import decode_text, strip_lines
 from tallystick_ledger.config.toml_json_parsing import parse_json, parse_toml
 from tallystick_ledger.errors import LedgerError, SavedTextError
 from tallystick_ledger.genesis import Genesis
@@ -129,7 +129,7 @@ class Profile(BaseSettings):
         if self.ca is None:
             return None
         try:
-            text = tidy_lines(decode_text(_read(self.ca)))
+            text = strip_lines(decode_text(_read(self.ca)))
         except SavedTextError:
             text = ""  # probably a DER certificate
         if _PEM not in text:
@@ -202,7 +202,7 @@ def load_profile(path: Path | str | None = None) -> Profile:
         raise ConfigurationError(misspelt, advice="Correct or remove the variable.")
     file = find_profile(path)
     text = "" if file is None else read_text(file)
-    lines = {} if file is None else _lines(file, text)
+    lines = {} if file is None else _parse_file(file, text)
     if file is None and not _has_endpoints():
         raise ConfigurationError(
             f"No profile found: there is no {FILE_NAME} in the current directory or in "
@@ -212,7 +212,9 @@ def load_profile(path: Path | str | None = None) -> Profile:
     try:
         return Profile(**lines)  # type: ignore[arg-type]  # checked by pydantic, line by line
     except ValidationError as error:
-        found = complaint(Profile, error.errors(), path=file or "", text=text, variables=os.environ)
+        found = format_validation_error(
+            Profile, error.errors(), path=file or "", text=text, variables=os.environ
+        )
         raise ConfigurationError(
             f"Invalid profile: {found}.",
             advice=f"Correct {file or 'the variables of the environment'}.",
@@ -274,12 +276,12 @@ def find_profile(path: Path | str | None = None) -> Path | None:
     named = path or os.environ.get(PATH_VARIABLE)
     if named:
         file = Path(named).expanduser()
-        return _inside(file) or file / FILE_NAME if file.is_dir() else file
+        return _find_in_directory(file) or file / FILE_NAME if file.is_dir() else file
     directories = [Path(), _USER_DIRECTORY.expanduser()]
     if not _has_endpoints():  # otherwise the environment selects a different ledger
         directories.append(Path(CLUSTER_DIRECTORY))
     for directory in directories:
-        found = _inside(directory)
+        found = _find_in_directory(directory)
         if found is not None:
             return found
     return None
@@ -296,12 +298,12 @@ def _has_endpoints() -> bool:
     return any(value and name.upper() == f"{PREFIX}ENDPOINTS" for name, value in os.environ.items())
 
 
-def _inside(directory: Path) -> Path | None:
+def _find_in_directory(directory: Path) -> Path | None:
     files = (directory / FILE_NAME, directory / CLUSTER_FILE)
     return next((file for file in files if file.is_file()), None)
 
 
-def _lines(file: Path, text: str) -> dict[str, object]:
+def _parse_file(file: Path, text: str) -> dict[str, object]:
     """Parses a profile or cluster file, resolving paths relative to the file."""
     try:
         if file.name == CLUSTER_FILE:

@@ -67,11 +67,11 @@ _MAX_HEADER_CHARACTERS: Final = 16 << 10
 _ANY_LIFETIME_NS: Final = 2**64  # the ledger checks it
 
 
-def _network(ledger_id: LedgerId) -> str:
+def _network_id(ledger_id: LedgerId) -> str:
     return f"tally:{ledger_id.hex()[:_NETWORK_DIGITS]}"
 
 
-def _written(content: Mapping[str, object]) -> str:
+def _encode_header(content: Mapping[str, object]) -> str:
     """Encodes an object as base64 JSON, for an x402 header."""
     return b64encode(json.dumps(content).encode()).decode()
 
@@ -120,7 +120,7 @@ class X402Offer:
             by = {"quote": b64encode(self.quote.encode()).decode()}
         return {
             "scheme": _SCHEME,
-            "network": _network(ledger_id),
+            "network": _network_id(ledger_id),
             "asset": self.unit.hex(),
             "amount": str(self.maximum),
             "payTo": self.account.hex(),
@@ -136,7 +136,7 @@ class X402Offer:
     def header(error: str, path: str, accepts: list[dict[str, object]]) -> str:
         """Returns the value of the PAYMENT-REQUIRED header for a 402 response."""
         resource = {"url": path}
-        return _written(
+        return _encode_header(
             {"x402Version": 2, "error": error, "resource": resource, "accepts": accepts}
         )
 
@@ -206,10 +206,10 @@ class X402Payment:
         fields = {
             "success": True,
             "transaction": self.hold.hex(),
-            "network": _network(self.ledger_id),
+            "network": _network_id(self.ledger_id),
             "payer": self.reserve.payer_account.hex(),
         }
-        return _written(fields if amount is None else fields | {"amount": str(amount)})
+        return _encode_header(fields if amount is None else fields | {"amount": str(amount)})
 
 
 class X402Scheme:
@@ -260,7 +260,7 @@ class X402Scheme:
 
     def find_default_asset(self, asset: str, network: str) -> dict[str, Any] | None:
         """Returns the symbol and decimals of the account's unit, or None for other assets."""
-        is_own = network == _network(self._client.ledger_id) and asset == self._unit.hex()
+        is_own = network == _network_id(self._client.ledger_id) and asset == self._unit.hex()
         return dict(self._asset) if is_own else None
 
     def create_payment_payload(self, requirements: Requirements) -> dict[str, Any]:
@@ -276,7 +276,7 @@ class X402Scheme:
         life_s = min(requirements.max_timeout_seconds, _LONGEST_HOLD_S)
         said = requirements.extra
         try:
-            names = NameId(bytes.fromhex(said["model"])), tuple(map(_name, said["tiers"]))
+            names = NameId(bytes.fromhex(said["model"])), tuple(map(_parse_name_id, said["tiers"]))
             payee = bytes.fromhex(requirements.pay_to)
             quote = Quote.decode(b64decode(said["quote"])) if "quote" in said else None
             card = bytes.fromhex(said["card"]) if quote is None else NO_ID
@@ -293,5 +293,5 @@ class X402Scheme:
         return {"envelope": envelope, "principal": draft.signer.principal.hex()}
 
 
-def _name(digits: str) -> NameId:
+def _parse_name_id(digits: str) -> NameId:
     return NameId(bytes.fromhex(digits))

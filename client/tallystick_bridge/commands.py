@@ -65,7 +65,7 @@ def status(
         tables=[
             Table(
                 ("route", "account", "balance>", "incoming holds>", "capacity>"),
-                [row for each in found for row in _positions(each)],
+                [row for each in found for row in _position_rows(each)],
             ),
             Table(
                 ("route", "in progress", "amount>", "age>", "state"),
@@ -78,14 +78,25 @@ def status(
         raise typer.Exit(1)
 
 
-def _positions(found: RouteStatus) -> list[tuple[str, ...]]:
+def _position_rows(found: RouteStatus) -> list[tuple[str, ...]]:
     if found.route is None or found.position is None:
         return []
     source, target, position = found.route.source, found.route.target, found.position
     here, there = position.source, position.target
     return [
-        (found.name, str(source), *map(source.written, (here.balance, here.credits_pending)), ""),
-        (found.name, str(target), target.written(there.balance), "", target.written(position.room)),
+        (
+            found.name,
+            str(source),
+            *map(source.format_amount, (here.balance, here.credits_pending)),
+            "",
+        ),
+        (
+            found.name,
+            str(target),
+            target.format_amount(there.balance),
+            "",
+            target.format_amount(position.room),
+        ),
     ]
 
 

@@ -29,8 +29,8 @@ def application(routes: Mapping[str, Route]) -> web.Application:
 
     `routes` is read on each request, so it can change later.
     """
-    port = _Port(routes)
-    app = web.Application(middlewares=[_in_time])
+    port = _RequestHandlers(routes)
+    app = web.Application(middlewares=[_timeout_middleware])
     app.router.add_get(f"/offers/{_LEDGER}", port.offers)
     app.router.add_get(f"/members/{_LEDGER}", port.members)
     app.router.add_get(
@@ -40,7 +40,7 @@ def application(routes: Mapping[str, Route]) -> web.Application:
 
 
 @web.middleware
-async def _in_time(
+async def _timeout_middleware(
     request: web.Request, handler: Callable[[web.Request], Awaitable[web.StreamResponse]]
 ) -> web.StreamResponse:
     try:
@@ -50,13 +50,13 @@ async def _in_time(
         raise web.HTTPServiceUnavailable(headers={"Retry-After": "1"}) from error
 
 
-class _Port:
+class _RequestHandlers:
     def __init__(self, routes: Mapping[str, Route]) -> None:
         self._routes = routes
         self._turns = asyncio.Semaphore(limits.RECEIPTS_AT_ONCE)
 
     async def offers(self, request: web.Request) -> web.Response:
-        routes = self._matching(request, lambda route: route.terms.from_ledger)
+        routes = self._matching_routes(request, lambda route: route.terms.from_ledger)
 
         async def offer(route: Route) -> RouteOffer | None:
             with suppress(TallystickError, TimeoutError):  # the other routes still have offers
@@ -68,7 +68,7 @@ class _Port:
         return web.Response(text=sign_offers(offers, routes[0].source.ledger.client.signer.key))
 
     async def members(self, request: web.Request) -> web.Response:
-        route = self._matching(request, lambda route: route.terms.to_ledger)[0]
+        route = self._matching_routes(request, lambda route: route.terms.to_ledger)[0]
         async with self._turns:
             file = await route.target.ledger.client.proofs.members()
         if not file.steps:
@@ -76,18 +76,20 @@ class _Port:
         return web.Response(text=type(file)(file.genesis, file.steps).encode())  # no addresses
 
     async def receipt(self, request: web.Request) -> web.Response:
-        routes = self._matching(request, lambda route: route.terms.to_ledger)
+        routes = self._matching_routes(request, lambda route: route.terms.to_ledger)
         sequence, hold = int(request.match_info["sequence"]), request.match_info["hold"]
         async with self._turns:
             (record,) = await routes[0].target.ledger.client.confirmed.records([sequence])
             for route in routes:
-                if payee_transfers.hold_of(route, record) == bytes.fromhex(hold):
-                    receipt = await _signed(route, sequence)
+                if payee_transfers.referenced_hold(route, record) == bytes.fromhex(hold):
+                    receipt = await _fetch_signed_receipt(route, sequence)
                     if receipt is not None:
                         return web.Response(text=receipt.encode())
         raise web.HTTPNotFound
 
-    def _matching(self, request: web.Request, ledger_of: Callable[[Route], bytes]) -> list[Route]:
+    def _matching_routes(
+        self, request: web.Request, ledger_of: Callable[[Route], bytes]
+    ) -> list[Route]:
         named = bytes.fromhex(request.match_info["ledger"])
         routes = [route for route in self._routes.values() if ledger_of(route) == named]
         if not routes:
@@ -95,7 +97,7 @@ class _Port:
         return routes
 
 
-async def _signed(route: Route, sequence: int) -> SignedReceipt | None:
+async def _fetch_signed_receipt(route: Route, sequence: int) -> SignedReceipt | None:
     """Returns a transfer's receipt, signed by all nodes or else by a majority."""
     client, account = route.target.ledger.client, route.target.account
     try:

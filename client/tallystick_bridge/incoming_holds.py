@@ -9,7 +9,7 @@ from typing import Final
 
 from tallystick import HistoryFilter, HistoryRecord, HoldId, Kind, Outcome, Reserve
 from tallystick_bridge import limits
-from tallystick_bridge.ledger_connections import record_of
+from tallystick_bridge.ledger_connections import decoded_record
 from tallystick_bridge.routes import Route
 
 _RESERVES: Final = HistoryFilter((Kind.RESERVE,), Outcome.EXECUTED)
@@ -34,6 +34,6 @@ async def new_holds(route: Route, sequence: int) -> AsyncIterator[HistoryRecord]
     """Streams the RESERVE records of the route's new holds, from `sequence` on."""
     account = route.source.account
     async for entry in route.source.ledger.follow(account, _RESERVES, sequence):
-        record, has_id = record_of(entry), len(entry.made) == len(account)
+        record, has_id = decoded_record(entry), len(entry.made) == len(account)
         if isinstance(record, Reserve) and record.payee_account == account and has_id:
             yield entry

@@ -113,7 +113,7 @@ class Ledger:
         return max(0, at_ns + behind_ns - limits.CLOCKS_DIFFER_S * limits.NS_PER_S)
 
 
-def record_of(entry: HistoryRecord) -> object:
+def decoded_record(entry: HistoryRecord) -> object:
     """Returns an entry's decoded record, or None if it is malformed.
 
     Any of the relayer's keys can put a malformed record in the log.

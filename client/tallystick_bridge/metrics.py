@@ -62,7 +62,7 @@ class RouteMetrics:
             metrics.payments.labels(route, outcome)
         metrics.arrival.labels(route)
 
-    def watch(self, name: str, read: Callable[[], float]) -> None:
+    def register_gauge(self, name: str, read: Callable[[], float]) -> None:
         """Makes a gauge report the result of `read` on each scrape."""
         self._all.gauges[name].labels(self._route).set_function(read)
 
@@ -70,12 +70,12 @@ class RouteMetrics:
         for name, value in values.items():
             self._all.gauges[name].labels(self._route).set(value)
 
-    def ended(self, outcome: str) -> None:
+    def count_outcome(self, outcome: str) -> None:
         self._all.payments.labels(self._route, outcome.lower()).inc()
 
     def alarm(self, kind: str) -> None:
         self._all.alarms.labels(self._route, kind).inc()
 
-    def arrived(self, after_s: float) -> None:
+    def observe_latency(self, after_s: float) -> None:
         """Records the seconds from detecting a hold to paying its payee."""
         self._all.arrival.labels(self._route).observe(after_s)

@@ -25,12 +25,12 @@ from tallystick import (
     reference_of,
 )
 from tallystick_bridge import limits
-from tallystick_bridge.ledger_connections import record_of
+from tallystick_bridge.ledger_connections import decoded_record
 from tallystick_bridge.routes import Route
 
 
 @dataclass(frozen=True, slots=True)
-class Done:
+class ConfirmedTransfer:
     """A confirmed transfer on the payee's ledger for one hold: either the payment, or a
     cancellation that blocks the payment.
     """
@@ -52,11 +52,11 @@ class Found:
     payment, for each hold.
     """
 
-    done: dict[HoldId, Done] = field(default_factory=dict)
+    done: dict[HoldId, ConfirmedTransfer] = field(default_factory=dict)
     refused: dict[HoldId, Code] = field(default_factory=dict)
 
 
-def hold_of(route: Route, record: object) -> HoldId | None:
+def referenced_hold(route: Route, record: object) -> HoldId | None:
     """Returns the ID of the hold that a transfer on this route pays or cancels, or None."""
     if not isinstance(record, Transfer) or not record.unique:
         return None
@@ -64,7 +64,7 @@ def hold_of(route: Route, record: object) -> HoldId | None:
     return HoldId(record.reference.to_bytes(16, "little")) if is_own else None
 
 
-def payment(route: Route, hold: HoldId, destination: Destination) -> Transfer:
+def build_payment(route: Route, hold: HoldId, destination: Destination) -> Transfer:
     """Builds the transfer that pays a hold's destination, with the hold's ID as the idempotency
     key.
     """
@@ -74,24 +74,24 @@ def payment(route: Route, hold: HoldId, destination: Destination) -> Transfer:
     )
 
 
-def mark(route: Route, hold: HoldId) -> Transfer:
+def build_cancellation(route: Route, hold: HoldId) -> Transfer:
     """Builds a cancellation: a minimal transfer that uses up a hold's idempotency key, so that the
     payee can never be paid for the hold.
     """
     return Transfer(route.target.account, route.spare, 1, reference_of(hold), unique=True)
 
 
-async def confirm(route: Route, sequences: Mapping[HoldId, int]) -> dict[HoldId, Done]:
+async def confirm(route: Route, sequences: Mapping[HoldId, int]) -> dict[HoldId, ConfirmedTransfer]:
     """Returns the transfers at the given sequence numbers, keyed by hold, if two nodes confirm
     them.
     """
     records = await route.target.ledger.client.confirmed.records(list(sequences.values()))
     return {
-        hold: Done(
+        hold: ConfirmedTransfer(
             sequence, record.credit_account, record.amount, record.credit_account == route.spare
         )
         for (hold, sequence), record in zip(sequences.items(), records, strict=True)
-        if isinstance(record, Transfer) and hold_of(route, record) == hold
+        if isinstance(record, Transfer) and referenced_hold(route, record) == hold
     }
 
 
@@ -119,8 +119,12 @@ async def look_up(
     further = 0  # keep reading: the rejection that led to a mark comes shortly before it
     async with aclosing(history) as entries:
         async for entry in entries:
-            record, further = record_of(entry), further - 1
-            if isinstance(record, Transfer) and (hold := hold_of(route, record)) in holds and hold:
+            record, further = decoded_record(entry), further - 1
+            if (
+                isinstance(record, Transfer)
+                and (hold := referenced_hold(route, record)) in holds
+                and hold
+            ):
                 is_mark = record.credit_account == route.spare
                 if entry.ok:
                     sequences[hold] = entry.sequence

@@ -45,8 +45,8 @@ from tallystick import (
 from tallystick_bridge import incoming_holds, limits, payee_transfers
 from tallystick_bridge.ledger_connections import LOG, retrying
 from tallystick_bridge.metrics import RouteMetrics
-from tallystick_bridge.payee_transfers import Done
-from tallystick_bridge.routes import Route, stopped
+from tallystick_bridge.payee_transfers import ConfirmedTransfer
+from tallystick_bridge.routes import Route, describe_blocked
 
 # Rejections that may be due to the payee. If the relayer's account is the cause, the mark fails
 # too.
@@ -92,7 +92,7 @@ class _Payment:
     row: HoldRow | None = None
     destination: Destination | None = None
     reason: ReturnReason | None = None
-    done: Done | None = None
+    done: ConfirmedTransfer | None = None
     read_until_ns: int = 0
     at_risk: int = 0
     cause: str = ""
@@ -115,9 +115,11 @@ class PaymentWorker:
         self._news = asyncio.Event()
         self._at_risk = 0
         self._marks, self._marks_s = float(limits.MARKS_AT_ONCE), time.monotonic()
-        metrics.watch("under_way", lambda: len(self._under_way()))
-        metrics.watch("waiting", lambda: sum(bool(each.cause) for each in self._under_way()))
-        metrics.watch("oldest_seconds", self._oldest_s)
+        metrics.register_gauge("under_way", lambda: len(self._in_flight()))
+        metrics.register_gauge(
+            "waiting", lambda: sum(bool(each.cause) for each in self._in_flight())
+        )
+        metrics.register_gauge("oldest_seconds", self._oldest_age_s)
 
     async def find(self) -> None:
         """Queues the route's open holds, and then new ones as they arrive."""
@@ -131,7 +133,7 @@ class PaymentWorker:
         async for entry in incoming_holds.new_holds(self._route, sequence):
             await self._add(entry)
 
-    async def carry(self) -> None:
+    async def process_forever(self) -> None:
         """Processes due payments in rounds, until the task is cancelled."""
         while True:
             self._news.clear()
@@ -139,7 +141,7 @@ class PaymentWorker:
             due = (each for each in self._payments.values() if each.due_s <= now_s)
             if taken := list(islice(due, limits.ROUND_PAYMENTS)):
                 async with retrying(f"Route {self._route.name}"):
-                    await self._round(taken)
+                    await self._process_batch(taken)
                 continue
             next_s = min((each.due_s for each in self._payments.values()), default=math.inf)
             with suppress(TimeoutError):
@@ -155,9 +157,9 @@ class PaymentWorker:
         self._payments.setdefault(hold, _Payment(hold, may_pay, time.monotonic()))
         self._news.set()
 
-    async def _round(self, taken: list[_Payment]) -> None:
+    async def _process_batch(self, taken: list[_Payment]) -> None:
         here_ns, there_ns = self._here.client.now_ns(), self._there.client.now_ns()
-        is_stopped = await self._confirm(taken)
+        is_stopped = await self._confirm_holds(taken)
         taken = [each for each in taken if each.hold in self._payments]
         undecided = []
         for each in taken:
@@ -177,10 +179,10 @@ class PaymentWorker:
         if undecided:
             # captures need only the payer's ledger, so continue after a failure
             async with retrying(f"Route {self._route.name}"):
-                await self._decide(undecided, there_ns)
-        await self._end([each for each in taken if each.hold in self._payments])
+                await self._pay_or_cancel(undecided, there_ns)
+        await self._close_holds([each for each in taken if each.hold in self._payments])
 
-    async def _confirm(self, taken: list[_Payment]) -> bool:
+    async def _confirm_holds(self, taken: list[_Payment]) -> bool:
         """Confirms the payments' holds with two nodes and drops those that are closed. Returns True
         if capturing the holds would fail.
         """
@@ -201,7 +203,7 @@ class PaymentWorker:
                 self._alarm("paid_not_captured", each, "was paid, but closed without a capture")
             elif each.cause and row is not None and row.status is HoldStatus.EXPIRED:
                 self._alarm("expired", each, "has expired")
-        return bool(stopped(source, account))
+        return bool(describe_blocked(source, account))
 
     async def _read_destinations(self, payments: list[_Payment]) -> None:
         if new := [each for each in payments if each.row is None and each.destination is None]:
@@ -209,7 +211,7 @@ class PaymentWorker:
             for each, named in zip(new, rows, strict=True):
                 each.destination = each.destination if named is None else named.destination
 
-    async def _decide(self, payments: list[_Payment], decided_ns: int) -> None:
+    async def _pay_or_cancel(self, payments: list[_Payment], decided_ns: int) -> None:
         """Pays or cancels each payment on the payee's ledger, unless it is already paid or
         cancelled.
         """
@@ -220,20 +222,20 @@ class PaymentWorker:
         payments = [each for each in payments if each.done is None]
         if not position.is_safe:
             await self._look_up(payments)
-        if not position.is_safe or stopped(self._route.target, position.target):
+        if not position.is_safe or describe_blocked(self._route.target, position.target):
             # One attempt reveals any earlier payment. More would only fill the log.
             for each in payments:
                 if each.done is None and (each.cause or not position.is_safe):
                     self._wait(each, position.obstacle)
             payments = [each for each in payments if not each.cause and each.done is None]
-        paying = self._within_risk([each for each in payments if each.reason is None])
+        paying = self._within_in_flight_limit([each for each in payments if each.reason is None])
         for each, code in await self._transfer(paying, decided_ns):
             each.reason = PAYEE_RETURN_REASONS.get(code)
             if each.reason is None:
                 self._wait(each, f"{self._route.target} cannot pay: {code.name}")
         going_back = [each for each in payments if each.reason and each.done is None]
         for each, code in await self._transfer(
-            await self._within_mark_budget(going_back), decided_ns
+            await self._within_cancel_limit(going_back), decided_ns
         ):
             self._wait(
                 each,
@@ -241,7 +243,7 @@ class PaymentWorker:
                 f"returned: {code.name}",
             )
 
-    def _within_risk(self, payments: list[_Payment]) -> list[_Payment]:
+    def _within_in_flight_limit(self, payments: list[_Payment]) -> list[_Payment]:
         """Returns the payments that fit within `max_in_flight`, the limit on amounts paid but not
         yet captured, and counts them against it.
         """
@@ -249,13 +251,13 @@ class PaymentWorker:
         for each in payments:
             amount = 0 if each.at_risk or each.destination is None else each.destination.amount
             if not amount or self._at_risk + amount <= self._route.max_in_flight:
-                self._risk(each, each.at_risk + amount)
+                self._set_at_risk(each, each.at_risk + amount)
                 fitting.append(each)
             elif not fitting:  # otherwise this round frees up room
                 self._wait(each, "paid but uncaptured holds have reached max_in_flight")
         return fitting
 
-    async def _within_mark_budget(self, payments: list[_Payment]) -> list[_Payment]:
+    async def _within_cancel_limit(self, payments: list[_Payment]) -> list[_Payment]:
         """Returns the payments that can be cancelled without exceeding the rate limit on
         cancellations.
 
@@ -282,15 +284,15 @@ class PaymentWorker:
             return []
         route = self._route
         records = [
-            payee_transfers.mark(route, each.hold)
+            payee_transfers.build_cancellation(route, each.hold)
             if each.reason or each.destination is None
-            else payee_transfers.payment(route, each.hold, each.destination)
+            else payee_transfers.build_payment(route, each.hold, each.destination)
             for each in payments
         ]
         receipt = await self._there.send(records, decided_ns=decided_ns, signer=self._there.spender)
         results = list(zip(payments, receipt.results, strict=True))
         self._marks -= sum(result.ok for each, result in results if each.reason)
-        self._arrived([each for each, result in results if result.ok and not each.reason])
+        self._record_delivery([each for each, result in results if result.ok and not each.reason])
         done = await payee_transfers.confirm(
             route, {each.hold: result.sequence for each, result in results if result.ok}
         )
@@ -299,7 +301,7 @@ class PaymentWorker:
         for each, result in results:
             each.done = done.get(each.hold, each.done)
             if result.code not in (Code.OK, Code.REFERENCE_USED):
-                self._risk(each, 0)
+                self._set_at_risk(each, 0)
                 refused.append((each, result.code))
             elif each.done is None:
                 each.reason = None
@@ -322,11 +324,13 @@ class PaymentWorker:
             if each.done is not None and each.hold in found.refused:
                 each.reason = PAYEE_RETURN_REASONS.get(found.refused[each.hold], each.reason)
 
-    async def _end(self, payments: list[_Payment]) -> None:
+    async def _close_holds(self, payments: list[_Payment]) -> None:
         """Captures the holds of delivered payments, and releases the holds of cancelled
         payments.
         """
-        ending = [(each, end) for each in payments if (end := self._end_of(each)) is not None]
+        ending = [
+            (each, end) for each in payments if (end := self._closing_record(each)) is not None
+        ]
         if not ending:
             return
         now_ns = self._here.client.now_ns()
@@ -335,13 +339,15 @@ class PaymentWorker:
             if result.code not in _ENDED:
                 self._wait(each, f"{self._route.source} cannot close the hold: {result.code.name}")
                 continue
-            self._risk(each, 0)
+            self._set_at_risk(each, 0)
             each.is_ended, each.due_s = True, time.monotonic() + limits.RETRY_FIRST_S
             if result.ok:
                 is_back = isinstance(end, Release)
-                self._metrics.ended((each.reason or ReturnReason.NONE).name if is_back else "PAID")
+                self._metrics.count_outcome(
+                    (each.reason or ReturnReason.NONE).name if is_back else "PAID"
+                )
 
-    def _end_of(self, payment: _Payment) -> Record | None:
+    def _closing_record(self, payment: _Payment) -> Record | None:
         """Returns the record that closes a payment's hold, or None if the hold cannot be closed
         yet.
         """
@@ -357,7 +363,7 @@ class PaymentWorker:
                 "destination",
             )
             return None
-        self._risk(payment, done.amount)
+        self._set_at_risk(payment, done.amount)
         return Capture(
             *(payment.hold, row.maximum, CaptureSource.PROVIDER_REPORTED),
             final=True,
@@ -373,30 +379,30 @@ class PaymentWorker:
         payment.delay_s = min(2 * payment.delay_s or limits.RETRY_FIRST_S, limits.RETRY_MAX_S)
         payment.cause, payment.due_s = cause, time.monotonic() + payment.delay_s
 
-    def _risk(self, payment: _Payment, amount: int) -> None:
+    def _set_at_risk(self, payment: _Payment, amount: int) -> None:
         self._at_risk += amount - payment.at_risk
         payment.at_risk = amount
 
     def _forget(self, payment: _Payment) -> None:
-        self._risk(payment, 0)
+        self._set_at_risk(payment, 0)
         del self._payments[payment.hold]
 
     def _alarm(self, kind: str, payment: _Payment, what: str) -> None:
         self._metrics.alarm(kind)
         LOG.error("Hold %s of %s %s.", payment.hold.hex(), self._route.name, what)
 
-    def _arrived(self, payments: list[_Payment]) -> None:
+    def _record_delivery(self, payments: list[_Payment]) -> None:
         route, now_s = self._route, time.monotonic()
         for each in payments:
-            self._metrics.arrived(now_s - each.seen_s)
+            self._metrics.observe_latency(now_s - each.seen_s)
         if prompt := [each for each in payments if not each.cause]:
             weight = 1 if route.arrival_s == limits.FIRST_ARRIVAL_S else _ARRIVAL_WEIGHT
             route.arrival_s += weight * (now_s - prompt[-1].seen_s - route.arrival_s)
 
-    def _under_way(self) -> list[_Payment]:
+    def _in_flight(self) -> list[_Payment]:
         return [each for each in self._payments.values() if not each.is_ended]
 
-    def _oldest_s(self) -> float:
-        now_ns, rows = self._here.client.now_ns(), (each.row for each in self._under_way())
+    def _oldest_age_s(self) -> float:
+        now_ns, rows = self._here.client.now_ns(), (each.row for each in self._in_flight())
         made_ns = min((row.created_at_ns for row in rows if row is not None), default=now_ns)
         return max(0, now_ns - made_ns) / limits.NS_PER_S

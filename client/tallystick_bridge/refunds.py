@@ -30,7 +30,7 @@ from tallystick import (
     SequenceNumber,
 )
 from tallystick_bridge import limits, payee_transfers
-from tallystick_bridge.ledger_connections import LOG, Ledger, record_of, retrying
+from tallystick_bridge.ledger_connections import LOG, Ledger, decoded_record, retrying
 from tallystick_bridge.metrics import RouteMetrics
 from tallystick_bridge.routes import Route
 
@@ -39,7 +39,7 @@ _LEDGER_BYTES: Final = 4
 
 
 @dataclass(frozen=True, slots=True)
-class Returned:
+class ReceivedRefund:
     """A refund that the relayer received from a payee.
 
     `sequence` is on the payee's ledger. `before` totals earlier refunds of the same payment.
@@ -55,12 +55,12 @@ class Returned:
 class _Queue:
     """The pending refunds of one payment, with their retry state."""
 
-    refunds: deque[Returned] = field(default_factory=deque)
+    refunds: deque[ReceivedRefund] = field(default_factory=deque)
     due_s: float = 0.0
     delay_s: float = 0.0
 
 
-class NotYet(Exception):  # noqa: N818 - a public name
+class RefundNotReady(Exception):  # noqa: N818 - a public name
     """A refund cannot be forwarded yet, because the original payment's hold is still open."""
 
 
@@ -73,33 +73,35 @@ class Refunds:
         self._returned = Counter[int]()  # amounts refunded, by the payment's sequence number
         self._next_sequence = 0
 
-    async def unfinished(self) -> list[Returned]:
+    async def unfinished(self) -> list[ReceivedRefund]:
         """Returns the recent refunds that have not been forwarded yet."""
         self._returned.clear()
         self._next_sequence = await self._there.next_sequence(self._route.target.account)
         passed_on = {
             record.reference
-            for entry in await _recent(self._here, self._route.source.account)
-            if isinstance(record := record_of(entry), Refund)
+            for entry in await _recent_refunds(self._here, self._route.source.account)
+            if isinstance(record := decoded_record(entry), Refund)
             and any(each.debit_account == self._route.source.account for each in entry.effects)
         }
-        entries = await _recent(self._there, self._route.target.account)
-        received = [self._note(each) for each in entries if each.sequence < self._next_sequence]
+        entries = await _recent_refunds(self._there, self._route.target.account)
+        received = [
+            self._extract_refund(each) for each in entries if each.sequence < self._next_sequence
+        ]
         return [each for each in received if each and self._reference(each) not in passed_on]
 
-    async def owed(self, returned: Returned) -> Refund | None:
+    async def refund_owed(self, returned: ReceivedRefund) -> Refund | None:
         """Returns the refund record that the payer is owed, or None if nothing is owed.
 
         Raises:
-            NotYet: The hold has not been captured yet.
+            RefundNotReady: The hold has not been captured yet.
         """
         cited = returned.refund.cited
         (transfer,), (there,) = await asyncio.gather(
             self._there.client.confirmed.records([cited]),
             self._there.client.confirmed.rows(CorrectionRow, [cited]),
         )
-        hold = payee_transfers.hold_of(self._route, transfer)
-        sequence = await self._capture_of(hold, there.cited_at_ns) if hold and there else 0
+        hold = payee_transfers.referenced_hold(self._route, transfer)
+        sequence = await self._capture_sequence(hold, there.cited_at_ns) if hold and there else 0
         if not sequence or there is None:
             return None
         (capture,), (here,) = await asyncio.gather(
@@ -121,7 +123,7 @@ class Refunds:
             SequenceNumber(sequence), amount, returned.refund.reason, reference, unique=True
         )
 
-    async def pass_on(self, metrics: RouteMetrics) -> None:
+    async def forward_forever(self, metrics: RouteMetrics) -> None:
         """Forwards pending and new refunds, until the task is cancelled."""
         found = None
         while found is None:
@@ -131,13 +133,15 @@ class Refunds:
         waiting = defaultdict[int, _Queue](_Queue)
         for each in found:
             waiting[each.refund.cited].refunds.append(each)
-        metrics.watch("refunds_waiting", lambda: sum(len(it.refunds) for it in waiting.values()))
+        metrics.register_gauge(
+            "refunds_waiting", lambda: sum(len(it.refunds) for it in waiting.values())
+        )
         news = asyncio.Event()
 
         async def follow() -> None:
             account = self._route.target.account
             async for entry in self._there.follow(account, _REFUNDS, self._next_sequence):
-                if returned := self._note(entry):
+                if returned := self._extract_refund(entry):
                     waiting[returned.refund.cited].refunds.append(returned)
                     news.set()
 
@@ -147,13 +151,13 @@ class Refunds:
                 news.clear()
                 due = [item for item in waiting.items() if item[1].due_s <= time.monotonic()]
                 for cited, queue in due:
-                    await self._take_turn(queue, metrics)
+                    await self._process_queue(queue, metrics)
                     if not queue.refunds:
                         del waiting[cited]
                 if not due:
                     await (asyncio.sleep(limits.UNREACHABLE_RETRY_S) if waiting else news.wait())
 
-    async def _take_turn(self, queue: _Queue, metrics: RouteMetrics) -> None:
+    async def _process_queue(self, queue: _Queue, metrics: RouteMetrics) -> None:
         async with retrying():
             if await self._send(queue.refunds[0], metrics, is_first=not queue.delay_s):
                 queue.refunds.popleft()
@@ -162,49 +166,51 @@ class Refunds:
         queue.delay_s = min(2 * queue.delay_s or limits.RETRY_FIRST_S, limits.RETRY_MAX_S)
         queue.due_s = time.monotonic() + queue.delay_s
 
-    async def _send(self, returned: Returned, metrics: RouteMetrics, *, is_first: bool) -> bool:
+    async def _send(
+        self, returned: ReceivedRefund, metrics: RouteMetrics, *, is_first: bool
+    ) -> bool:
         """Forwards one refund, and returns False if it must be retried."""
         decided_ns = self._here.client.now_ns()
         try:
-            refund = await self.owed(returned)
-        except NotYet:
+            refund = await self.refund_owed(returned)
+        except RefundNotReady:
             return False
         if refund is None:
             return True
         code = (await self._here.send([refund], decided_ns=decided_ns))[0].code
         if code is Code.OK:
-            metrics.ended("REFUNDED")
+            metrics.count_outcome("REFUNDED")
         elif code is not Code.REFERENCE_USED and is_first:
             said = returned.sequence, self._there.name, code.name
             LOG.warning("Failed to forward refund %d on %s: %s.", *said)
         return code in (Code.OK, Code.REFERENCE_USED)
 
-    def _note(self, entry: HistoryRecord) -> Returned | None:
+    def _extract_refund(self, entry: HistoryRecord) -> ReceivedRefund | None:
         """Returns the refund to the relayer that a history entry contains, and remembers it.
         Returns None for other entries.
         """
-        record, account = record_of(entry), self._route.target.account
+        record, account = decoded_record(entry), self._route.target.account
         is_received = any(each.credit_account == account for each in entry.effects)
         if not isinstance(record, Refund) or not is_received:
             return None
         before = self._returned[record.cited]
         self._returned[record.cited] += record.amount
-        return Returned(entry.sequence, entry.timestamp_ns, record, before)
+        return ReceivedRefund(entry.sequence, entry.timestamp_ns, record, before)
 
-    def _reference(self, returned: Returned) -> int:
+    def _reference(self, returned: ReceivedRefund) -> int:
         ledger = int.from_bytes(self._there.client.ledger_id[:_LEDGER_BYTES], "little")
         return ledger << 64 | returned.sequence
 
-    async def _capture_of(self, hold: HoldId, paid_ns: int) -> int:
+    async def _capture_sequence(self, hold: HoldId, paid_ns: int) -> int:
         """Returns the sequence number of a hold's capture, or 0 if there is none.
 
         Raises:
-            NotYet: The hold is still open.
+            RefundNotReady: The hold is still open.
         """
         client, since_ns = self._here.client, self._here.time_of(paid_ns, self._there)
         (row,) = await client.confirmed.rows(HoldRow, [hold])
         if row is not None and row.is_open:
-            raise NotYet("its hold is still open")
+            raise RefundNotReady("its hold is still open")
         until_ns = since_ns + 2 * self._here.genesis.hold_max_lifetime_ns
         if row is not None:
             since_ns, until_ns = row.ended_at_ns, row.ended_at_ns + 1
@@ -224,7 +230,7 @@ class Refunds:
         return 0
 
 
-async def _recent(ledger: Ledger, account: AccountId) -> list[HistoryRecord]:
+async def _recent_refunds(ledger: Ledger, account: AccountId) -> list[HistoryRecord]:
     """Returns an account's refunds from the period in which payments can still be corrected, oldest
     first.
     """

@@ -63,7 +63,7 @@ class Relayer:
             self.url = await _serve(stack, application(self._routes), settings.listen)
             if settings.metrics is not None:
                 app = web.Application()
-                app.router.add_get("/metrics", self._show_metrics)
+                app.router.add_get("/metrics", self._serve_metrics)
                 self.metrics_url = f"{await _serve(stack, app, settings.metrics)}/metrics"
             self._tasks = [
                 asyncio.create_task(self._run(name, ledgers)) for name in settings.routes
@@ -111,11 +111,11 @@ class Relayer:
         carrier = PaymentWorker(route, metrics)
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(carrier.find())
-            tasks.create_task(carrier.carry())
-            tasks.create_task(Refunds(route).pass_on(metrics))
-            tasks.create_task(_observe(route, metrics))
+            tasks.create_task(carrier.process_forever())
+            tasks.create_task(Refunds(route).forward_forever(metrics))
+            tasks.create_task(_monitor_route(route, metrics))
 
-    async def _show_metrics(self, _request: web.Request) -> web.Response:
+    async def _serve_metrics(self, _request: web.Request) -> web.Response:
         text = generate_latest(self._metrics.registry)
         return web.Response(body=text, headers={"Content-Type": CONTENT_TYPE_LATEST})
 
@@ -162,7 +162,7 @@ def run(settings: Settings, *, ready: Callable[[str], None] | None = None) -> No
         runner.run(until_stopped())
 
 
-async def _observe(route: Route, metrics: RouteMetrics) -> None:
+async def _monitor_route(route: Route, metrics: RouteMetrics) -> None:
     """Periodically updates a route's metrics, and logs when the route closes or reopens."""
     said = ""
     while True:

@@ -42,7 +42,7 @@ _STOPS: Final = {
 
 
 @dataclass(frozen=True, slots=True)
-class End:
+class RouteSide:
     """One side of a route: the relayer's account on one ledger."""
 
     ledger: Ledger
@@ -52,10 +52,10 @@ class End:
     def __str__(self) -> str:
         return f"{self.ledger.book.account_name(self.account)}@{self.ledger.name}"
 
-    def written(self, steps: int) -> str:
+    def format_amount(self, steps: int) -> str:
         return format_amount(steps, self.unit.symbol, self.unit.exponent)
 
-    def steps(self, text: str) -> int:
+    def parse_amount(self, text: str) -> int:
         """Parses an amount such as `12.50 USD` in this account's unit, and returns it in minor
         units.
 
@@ -107,7 +107,7 @@ class Route:
         arrival_s: The average delivery time of recent payments.
     """
 
-    def __init__(self, settings: Settings, name: str, source: End, target: End) -> None:
+    def __init__(self, settings: Settings, name: str, source: RouteSide, target: RouteSide) -> None:
         """Builds the route's terms from its settings.
 
         Raises:
@@ -120,14 +120,16 @@ class Route:
         self._position_s = -math.inf
 
         def read(field: str, how: Callable[[str], int], default: int = 0) -> int:
-            with _line(settings, f"routes.{name}.{field}"):
+            with _setting_errors(settings, f"routes.{name}.{field}"):
                 return default if (text := getattr(own, field)) is None else how(text)
 
-        most = read("max_amount", target.steps)
-        self.max_in_flight = read("max_in_flight", target.steps, _DEFAULT_IN_FLIGHT_FACTOR * most)
-        with _line(settings, f"routes.{name}.rate"):
-            pays, gets = _rate(own.rate, source, target)
-        with _line(settings, f"routes.{name}"):
+        most = read("max_amount", target.parse_amount)
+        self.max_in_flight = read(
+            "max_in_flight", target.parse_amount, _DEFAULT_IN_FLIGHT_FACTOR * most
+        )
+        with _setting_errors(settings, f"routes.{name}.rate"):
+            pays, gets = _parse_rate(own.rate, source, target)
+        with _setting_errors(settings, f"routes.{name}"):
             here, there = source.ledger, target.ledger
             self.spare = there.book.account(own.spare)
             self.payers = None if own.payers is None else {*map(here.book.principal, own.payers)}
@@ -140,9 +142,9 @@ class Route:
                 to_unit=target.unit.unit,
                 pays=pays,
                 gets=gets,
-                fee=read("fee", source.steps),
+                fee=read("fee", source.parse_amount),
                 fee_ppm=read("fee_percent", _millionths),
-                least=read("min_amount", target.steps, 1),
+                least=read("min_amount", target.parse_amount, 1),
                 most=most,
                 margin_s=round(min(own.margin_hours * 3_600, 2**31)),
                 arrival_ms=0,
@@ -162,11 +164,11 @@ class Route:
         is_short = position.room < self.terms.least
         return (
             position.obstacle
-            or self._closed_because(self.source.ledger.client.now_ns())
+            or self._closed_reason(self.source.ledger.client.now_ns())
             or f"the funds or limits of {self.target} are used up" * is_short
         )
 
-    def _closed_because(self, now_ns: int) -> str:
+    def _closed_reason(self, now_ns: int) -> str:
         """Returns why the relayer's settings keep the route closed, or "" if they do not."""
         if not self._own.open:
             return "it is closed in the settings"
@@ -186,7 +188,7 @@ class Route:
         """
         payee, amount = destination.account, destination.amount
         is_allowed = may_pay and (self.payees is None or payee in self.payees)
-        if self._closed_because(now_ns):
+        if self._closed_reason(now_ns):
             return ReturnReason.CLOSED
         if not is_allowed or payee in (self.target.account, self.spare):
             return ReturnReason.NOT_ALLOWED
@@ -240,7 +242,7 @@ class Route:
             for each in bounds
             if each.subject in whose and each.unit == target.unit
         ]
-        obstacle = stopped(self.source, source) or stopped(self.target, target)
+        obstacle = describe_blocked(self.source, source) or describe_blocked(self.target, target)
         # older nodes do not report it
         window_ns = status.reference_window_ns or there.genesis.reference_window_ns
         is_safe = window_ns >= limits.MIN_REFERENCE_WINDOW_S * limits.NS_PER_S
@@ -249,7 +251,7 @@ class Route:
         return Position(source, target, max(0, min([target.available, *rooms])), obstacle, is_safe)
 
 
-def stopped(end: End, row: AccountRow) -> str:
+def describe_blocked(end: RouteSide, row: AccountRow) -> str:
     """Describes an account that is suspended, frozen or closed, or returns ""."""
     return next((f"{end} is {word}" for flag, word in _STOPS.items() if row.flags & flag), "")
 
@@ -266,7 +268,7 @@ def check_accounts(settings: Settings, ledgers: dict[str, Ledger]) -> None:
     users: dict[tuple[str, AccountId], str] = {}
     for name, route in settings.routes.items():
         for role, place in (("from", route.source), ("to", route.target)):
-            with _line(settings, f"routes.{name}.{role}"):
+            with _setting_errors(settings, f"routes.{name}.{role}"):
                 account, _, ledger = place.partition("@")
                 other = users.setdefault((role, ledgers[ledger].book.account(account)), name)
                 if other != name:
@@ -286,14 +288,14 @@ async def open_route(settings: Settings, name: str, ledgers: dict[str, Ledger]) 
     own = settings.routes[name]
     here, there = (ledgers[each] for each in own.ledgers)
 
-    async def end(role: str, ledger: Ledger, place: str, signer: Signer, scope: Scope) -> End:
-        with _line(settings, f"ledgers.{ledger.name}"):
+    async def end(role: str, ledger: Ledger, place: str, signer: Signer, scope: Scope) -> RouteSide:
+        with _setting_errors(settings, f"ledgers.{ledger.name}"):
             (key,) = await ledger.client.rows.get(KeyRow, [signer.public_key])
             if key is None or key.scope not in (scope, Scope.OWNER):
                 raise InvalidArgument(
                     f"routes.{name} needs a {scope.name} or OWNER key on this ledger."
                 )
-        with _line(settings, f"routes.{name}.{role}"):
+        with _setting_errors(settings, f"routes.{name}.{role}"):
             account = ledger.book.account(place.partition("@")[0])
             row = await _own_account(ledger, account)
             (unit,) = await ledger.client.confirmed.rows(UnitRow, [row.unit])
@@ -301,7 +303,7 @@ async def open_route(settings: Settings, name: str, ledgers: dict[str, Ledger]) 
                 raise InvalidArgument(
                     "must be an ordinary account, not an issuance or grant account."
                 )
-        return End(ledger, account, unit)
+        return RouteSide(ledger, account, unit)
 
     source, target, status = await asyncio.gather(
         end("from", here, own.source, here.client.signer, Scope.METER),
@@ -309,7 +311,7 @@ async def open_route(settings: Settings, name: str, ledgers: dict[str, Ledger]) 
         here.client.status(),
     )
     route = Route(settings, name, source, target)
-    with _line(settings, f"routes.{name}.spare"):
+    with _setting_errors(settings, f"routes.{name}.spare"):
         spare = await _own_account(there, route.spare)
         if spare.unit != target.unit.unit or spare.account == target.account:
             raise InvalidArgument(f"must be a second account in {target.unit.symbol}.")
@@ -336,7 +338,7 @@ async def _own_account(ledger: Ledger, account: AccountId) -> AccountRow:
     return row
 
 
-def _rate(text: str | None, source: End, target: End) -> tuple[int, int]:
+def _parse_rate(text: str | None, source: RouteSide, target: RouteSide) -> tuple[int, int]:
     """Parses a rate such as `1 USD = 0.92 EUR` into `(pays, gets)` in minor units."""
     here, there = source.unit.symbol, target.unit.symbol
     if text is None and here != there:
@@ -344,7 +346,7 @@ def _rate(text: str | None, source: End, target: End) -> tuple[int, int]:
             f"a rate is required because the units differ, such as '100 {here} = 710 {there}'."
         )
     left, _, right = (f"1 {here} = 1 {there}" if text is None else text).partition("=")
-    pays, gets = source.steps(left), target.steps(right)
+    pays, gets = source.parse_amount(left), target.parse_amount(right)
     if not pays or not gets:
         raise InvalidArgument("neither side of the rate can be zero.")
     return pays, gets
@@ -355,7 +357,7 @@ def _millionths(percent: str) -> int:
 
 
 @contextmanager
-def _line(settings: Settings, place: str) -> Iterator[None]:
+def _setting_errors(settings: Settings, place: str) -> Iterator[None]:
     """Converts errors raised in the `with` body to a ConfigurationError that names the setting."""
     try:
         yield

@@ -34,7 +34,7 @@ from pydantic import (
 )
 
 from tallystick import ConfigurationError
-from tallystick.texts.settings_files import Address, Section, checked
+from tallystick.texts.settings_files import Address, Section, validate_settings
 from tallystick.texts.text_files import read_toml
 from tallystick_bridge import limits
 
@@ -154,7 +154,7 @@ class Settings(Section):
     metrics: Address | None = None
 
     @model_validator(mode="after")
-    def _routes_join_ledgers(self) -> Self:
+    def _check_route_ledgers(self) -> Self:
         for name, route in self.routes.items():
             for ledger, count in Counter(route.ledgers).items():
                 if ledger not in self.ledgers:
@@ -178,7 +178,7 @@ class Settings(Section):
         lines = read_toml(Path(file))
         if "file" in lines:
             raise ConfigurationError(f"{file}: unknown setting `file`. Remove it.")
-        return checked(cls, lines | {"file": Path(file)}, str(file))
+        return validate_settings(cls, lines | {"file": Path(file)}, str(file))
 
     def path(self, path: Path | str) -> Path:
         """Resolves a path relative to the settings file."""

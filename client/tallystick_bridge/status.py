@@ -15,7 +15,7 @@ from tallystick import (
 )
 from tallystick_bridge import incoming_holds, limits, payee_transfers
 from tallystick_bridge.ledger_connections import Ledger
-from tallystick_bridge.refunds import NotYet, Refunds
+from tallystick_bridge.refunds import RefundNotReady, Refunds
 from tallystick_bridge.relayer import open_ledgers
 from tallystick_bridge.routes import Position, Route, open_route
 from tallystick_bridge.settings import Settings
@@ -63,18 +63,22 @@ async def read_status(settings: Settings, *, lost_days: float = 0) -> list[Route
     """
     async with AsyncExitStack() as stack:
         ledgers = await open_ledgers(stack, settings)
-        each = (_status(settings, name, ledgers, lost_days) for name in settings.routes)
+        each = (_route_status(settings, name, ledgers, lost_days) for name in settings.routes)
         return await asyncio.gather(*each)
 
 
-async def _status(
+async def _route_status(
     settings: Settings, name: str, ledgers: dict[str, Ledger], lost_days: float
 ) -> RouteStatus:
     try:
         route = await open_route(settings, name, ledgers)
         position = await route.position()
-        items = [*await _holds(route), *await _refunds(route), *await _disputes(route)]
-        items += await _lost(route, lost_days) if lost_days else []
+        items = [
+            *await _open_holds(route),
+            *await _pending_refunds(route),
+            *await _open_disputes(route),
+        ]
+        items += await _lost_payments(route, lost_days) if lost_days else []
     except ConfigurationError:
         raise
     except TallystickError as error:
@@ -83,7 +87,7 @@ async def _status(
     return RouteStatus(name, route, position, route.obstacle(position), items)
 
 
-async def _holds(route: Route) -> list[Item]:
+async def _open_holds(route: Route) -> list[Item]:
     entries = await incoming_holds.open_holds(route)
     made_ns = entries[0].timestamp_ns if entries else 0
     found = await payee_transfers.look_up(route, {HoldId(e.made) for e in entries}, made_ns=made_ns)
@@ -96,32 +100,35 @@ async def _holds(route: Route) -> list[Item]:
         elif code := found.refused.get(hold):
             state = f"refused on {route.target.ledger.name}: {code.name}"
         age_s = _age_s(route.source.ledger, entry.timestamp_ns)
-        amount = route.source.written(record.maximum if isinstance(record, Reserve) else 0)
+        amount = route.source.format_amount(record.maximum if isinstance(record, Reserve) else 0)
         items.append(Item(hold.hex(), amount, age_s, state, age_s > limits.STUCK_AFTER_S))
     return items
 
 
-async def _refunds(route: Route) -> list[Item]:
+async def _pending_refunds(route: Route) -> list[Item]:
     refunds, there, items = Refunds(route), route.target.ledger, []
     for returned in await refunds.unfinished():
         state = "not passed on"
         try:
-            if await refunds.owed(returned) is None:
+            if await refunds.refund_owed(returned) is None:
                 continue
-        except NotYet as error:
+        except RefundNotReady as error:
             state = str(error)
-        age_s, amount = _age_s(there, returned.at_ns), route.target.written(returned.refund.amount)
+        age_s, amount = (
+            _age_s(there, returned.at_ns),
+            route.target.format_amount(returned.refund.amount),
+        )
         what = f"refund {returned.sequence} on {there.name}"
         items.append(Item(what, amount, age_s, state, age_s > limits.STUCK_AFTER_S))
     return items
 
 
-async def _disputes(route: Route) -> list[Item]:
+async def _open_disputes(route: Route) -> list[Item]:
     here = route.source.ledger
     return [
         Item(
             f"dispute of {row.cited} on {here.name}",
-            route.source.written(row.disputed),
+            route.source.format_amount(row.disputed),
             _age_s(here, row.opened_at_ns),
             "not answered",
             needs_person=True,
@@ -131,7 +138,7 @@ async def _disputes(route: Route) -> list[Item]:
     ]
 
 
-async def _lost(route: Route, days: float) -> list[Item]:
+async def _lost_payments(route: Route, days: float) -> list[Item]:
     here, account = route.source.ledger, route.source.account
     since_ns = max(0, here.client.now_ns() - int(days * 86_400) * limits.NS_PER_S)
     wanted = HistoryFilter(outcome=Outcome.EXECUTED, since_ns=since_ns)
@@ -148,7 +155,7 @@ async def _lost(route: Route, days: float) -> list[Item]:
     return [
         Item(
             hold.hex(),
-            route.target.written(done.amount),
+            route.target.format_amount(done.amount),
             _age_s(here, expired[hold]),
             "paid, and expired: lost",
             needs_person=True,

@@ -16,7 +16,7 @@ from pydantic import ValidationError
 from starlette.responses import Response
 
 from tallystick.cli.support.options import session
-from tallystick.cli.support.session import Measure, Session
+from tallystick.cli.support.session import Session, UnitFormat
 from tallystick.errors import AccessDenied, ConfigurationError
 from tallystick.prices.meters import BY_LABEL
 from tallystick.texts.timestamps import parse_zone
@@ -77,7 +77,7 @@ def usage(auditor: Auditor, visit: Visit) -> Response:
 def subsidies(auditor: Auditor, visit: Visit) -> Response:
     reading = auditor.figures.get()
     grants = reading.value.subsidies if reading.value else []
-    sponsors: dict[tuple[str, Measure], Counter[str]] = {}
+    sponsors: dict[tuple[str, UnitFormat], Counter[str]] = {}
     for each in grants:
         total = sponsors.setdefault((each.sponsor, each.unit), Counter())
         total.update(grants=1, budget=each.budget, paid=each.paid, left=each.left)

@@ -13,11 +13,16 @@ from itertools import islice
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from tallystick.cli.commands.trail import NodeReads, operator_records, reads_of_node, with_names
-from tallystick.cli.support.keyring import held_keys
+from tallystick.cli.commands.trail import (
+    NodeReads,
+    fetch_audit_log,
+    operator_records,
+    replace_ids_with_names,
+)
+from tallystick.cli.support.keyring import local_keys
 from tallystick.cli.support.record_descriptions import Names
 from tallystick.cli.support.report_period import Period
-from tallystick.cli.support.session import Measure, Session
+from tallystick.cli.support.session import Session, UnitFormat
 from tallystick.reading.audit_log import AuditRead
 from tallystick.statements._restores import blocking_restore_since
 from tallystick.texts.timestamps import LAST_NS
@@ -31,7 +36,7 @@ from tallystick_ledger.state_rows import AccountRow
 class Money:
     """The money of a unit. `agrees` compares it with the unit's issuance account."""
 
-    unit: Measure
+    unit: UnitFormat
     issuer: str
     issued: int
     burned: int
@@ -45,7 +50,7 @@ class Subsidy:
     grant: str
     sponsor: str
     grantee: str
-    unit: Measure
+    unit: UnitFormat
     budget: int
     paid: int
     left: int
@@ -125,9 +130,11 @@ class Follower:
             row = self._rows.get(account)
             return account if row is None else names.get(row.owner.hex(), row.owner.hex())
 
-        def unit(account: str) -> Measure:
+        def unit(account: str) -> UnitFormat:
             row = self._rows.get(account)
-            return (row and opened.measure(row.unit)) or Measure(row.unit.hex() if row else "?", 0)
+            return (row and opened.unit_format(row.unit)) or UnitFormat(
+                row.unit.hex() if row else "?", 0
+            )
 
         money, subsidies = [], []
         for account, amounts in totals.amounts.items():
@@ -171,10 +178,10 @@ class Reads:
 
 def read_reads(opened: Session) -> Reads:
     client, names = opened.client, _key_names(opened)
-    nodes = [reads_of_node(opened, each, limits.MAX_AUDIT_READS, {}) for each in client.endpoints]
+    nodes = [fetch_audit_log(opened, each, limits.MAX_AUDIT_READS, {}) for each in client.endpoints]
     found = [(read, node.page.raft_id) for node in nodes if node.page for read in node.reads]
     found.sort(key=lambda each: -each[0].timestamp_ns)
-    asked = with_names([read.asked for read, _ in found], opened.book)
+    asked = replace_ids_with_names([read.asked for read, _ in found], opened.book)
     reads = [
         NamedRead(read, node, names.get(read.key.hex(), read.key.hex()), text)
         for (read, node), text in zip(found, asked, strict=True)
@@ -193,4 +200,4 @@ def read_acts(opened: Session) -> list[dict[str, Any]]:
 
 
 def _key_names(opened: Session) -> dict[str, str]:
-    return {each.content.key.public_key.hex(): each.name for each in held_keys(opened.directory)}
+    return {each.content.key.public_key.hex(): each.name for each in local_keys(opened.directory)}

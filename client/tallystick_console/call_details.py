@@ -25,7 +25,7 @@ from tallystick import (
     ServedUsage,
     Signer,
 )
-from tallystick.statements._charges import amounts_of
+from tallystick.statements._charges import moved_amounts
 from tallystick.statements.reports import Charge
 from tallystick_console import limits
 from tallystick_gateway.billing.pricing import QUOTE_PERIOD_NS
@@ -72,7 +72,7 @@ class CallReader:
         record = entry and entry.record
         if entry is None or not isinstance(record, Capture | Meter):
             return Details(dispute=dispute)
-        from_grants = charge.total.charged - amounts_of(entry, self.account).payer_share
+        from_grants = charge.total.charged - moved_amounts(entry, self.account).payer_share
         if isinstance(record, Meter):
             prices = self._card_prices(record.card, record.usage, charge.timestamp_ns)
             return Details(None, None, b"", prices, from_grants, dispute)

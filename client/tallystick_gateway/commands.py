@@ -10,7 +10,7 @@ from tallystick.cli.support.formatting import counted
 from tallystick.cli.support.options import JsonOption, Options
 from tallystick.cli.support.output import Report
 from tallystick.profile import find_profile
-from tallystick.texts.settings_files import Address, Section, checked
+from tallystick.texts.settings_files import Address, Section, validate_settings
 from tallystick_gateway import joining, replicas, setup
 from tallystick_gateway.cli import database, hub, keys, shared
 from tallystick_gateway.cli.shared import DIRECTORY, Directory
@@ -78,9 +78,9 @@ def init(
             "omit --model, --price and --prices."
         )
     commission_rate(commission or "0")
-    checked(_Options, {"listen": listen, "metrics": metrics, "name": name}, "The options")
+    validate_settings(_Options, {"listen": listen, "metrics": metrics, "name": name}, "The options")
     given = {x: value for x, value in (("url", console_url), ("time_zone", time_zone)) if value}
-    pages = checked(Console, given, "The options") if console or given else None
+    pages = validate_settings(Console, given, "The options") if console or given else None
     with options.session(sends=True) as opened:
         if standalone and not (directory / FILE_NAME).exists():  # `open_gateway` reports that
             file = find_profile(options.profile)
@@ -144,7 +144,7 @@ def run(
     becomes a replica.
     """
     logging.basicConfig(format=LOG_FORMAT, level=logging.INFO)
-    given = checked(_Options, {"listen": listen, "metrics": metrics}, "The options")
+    given = validate_settings(_Options, {"listen": listen, "metrics": metrics}, "The options")
     replicas.prepare(directory)
     changes = given.model_dump(exclude_unset=True, exclude_none=True)
     settings = Settings.load(directory).model_copy(update=changes)

@@ -61,7 +61,7 @@ async def of_gateway(service: Service) -> Found:
         signer = client.signer if file == settings.key else _load(service, file)
         yield Kind.GATEWAY_KEY, await _key(service, signer, client.signer, str(settings.file(file)))
     for zone in filter(None, await client.rows.get(ZoneRow, expiries.zone_ids(client.ledger_id))):
-        yield Kind.ZONE, expiries.of_zone(zone)
+        yield Kind.ZONE, expiries.zone_expiry(zone)
     parts = [_of_provider(service, each) for each in service.catalog.providers.values()]
     for part in (*parts, *([_of_float(service, settings.top_up)] if settings.top_up else [])):
         with suppress(AccessDenied):  # its key was reported first
@@ -107,14 +107,14 @@ async def _of_api_key(service: Service, key: ApiKey, payer: Payer, since: float)
             yield Kind.MANDATE, Expiry(subject, f"{attach} Or revoke the key.", _ENDED_NS)
         elif row and not row.is_over(now_ns - _LAPSED_NS):
             advice = attach if row.is_over(now_ns) else ""
-            yield Kind.MANDATE, expiries.of_mandate(row, subject, advice)
+            yield Kind.MANDATE, expiries.mandate_expiry(row, subject, advice)
     if signer := payer.signer:
         advice = f"Run `tallystick gateway attach {key.name} --spend-key FILE` with a new key."
         for own in filter(None, await client.rows.get(KeyRow, [signer.public_key], signer=signer)):
             yield Kind.KEY, Expiry(f"The SPEND key of the {name}", advice, own.until_ns)
         for grant in await client.grants(signer=signer):
             if grant.terms.grantee == payer.principal and grant.terms.is_live(now_ns):
-                yield Kind.GRANT, expiries.of_grant(grant)
+                yield Kind.GRANT, expiries.grant_expiry(grant)
 
 
 async def _of_provider(service: Service, provider: Provider) -> Found:
@@ -129,7 +129,7 @@ async def _of_provider(service: Service, provider: Provider) -> Found:
         advice = f"The provider runs `tallystick gateway renew {file.name}.provider.json`."
         given = await service.holds.client.mandates(signer=payee.signer)
         rows = fee_mandates(given, payee.account, file.fee_card_id)
-        found = [expiries.of_mandate(x, subject, advice) for x in rows if not x.is_over(now_ns)]
+        found = [expiries.mandate_expiry(x, subject, advice) for x in rows if not x.is_over(now_ns)]
         best = max(found, key=lambda x: (not x.problem(now_ns), x.left), default=None)
         yield Kind.COMMISSION, best or Expiry(subject, advice, _ENDED_NS)
 
@@ -156,7 +156,7 @@ async def _key(service: Service, key: Signer, reader: Signer, name: str) -> Expi
     for _ in range(2):
         with suppress(AccessDenied):
             if row := (await read(signer=reader))[0]:
-                return expiries.of_key(row, name)
+                return expiries.key_expiry(row, name)
         await read()  # a skewed clock denies the gateway's own key too, which raises
     return Expiry(f"The key {name}", f"Its owner runs `tallystick key renew {name}`.", _ENDED_NS)
 

@@ -33,7 +33,7 @@ from tallystick.environment import MACHINE
 from tallystick.resources.price_lists import NO_CARD
 from tallystick.statements._renewals import Terms, renew_mandate
 from tallystick.statements.commission import FEE_METER, FEE_MODEL, fee_rate
-from tallystick.texts.settings_files import checked
+from tallystick.texts.settings_files import validate_settings
 from tallystick_gateway import limits
 from tallystick_gateway.billing.commission import fee_mandates
 from tallystick_gateway.providers import ProviderFile
@@ -112,7 +112,7 @@ def join_hub(
             for model, route in routes.items()
         },
     }
-    file = checked(ProviderFile, content, "The options")
+    file = validate_settings(ProviderFile, content, "The options")
     file.require_printable()
     lines = register_prices(client, routes, unit, owner)
     if shares_price_key:

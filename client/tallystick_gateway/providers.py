@@ -15,7 +15,7 @@ from sqlalchemy import select
 from tallystick import AccountId, CardId, PrincipalId, Signer, SigningKey
 from tallystick.statements.commission import Totals
 from tallystick.texts.escaping import for_terminal
-from tallystick.texts.settings_files import Section, checked
+from tallystick.texts.settings_files import Section, validate_settings
 from tallystick.texts.text_files import read_json
 from tallystick_gateway import limits
 from tallystick_gateway.errors import ConfigurationError, NameTaken, NotFound
@@ -94,7 +94,7 @@ class ProviderFile(Section):
         content = read_json(path)
         if not isinstance(content, dict):
             raise ConfigurationError(f"{path} is not a provider file.")
-        return checked(cls, content, str(path))
+        return validate_settings(cls, content, str(path))
 
     def require_printable(self) -> None:
         """Refuses control and bidirectional characters. Stored files may still have them."""
@@ -159,7 +159,9 @@ class Members:
         Raises:
             ConfigurationError: Another provider has the name, or the fee card has changed.
         """
-        checked(ProviderFile, json.loads(file.encode()), file.name)  # or no worker could read it
+        validate_settings(
+            ProviderFile, json.loads(file.encode()), file.name
+        )  # or no worker could read it
         file.require_printable()
         with self._database.change() as change:
             for known in (each for each in self.all() if each.file.account == file.account):

@@ -16,7 +16,7 @@ from typing import Final
 from tallystick.profile import FILE_NAME as PROFILE_FILE
 from tallystick.profile import find_profile, load_profile, members_path, write_profile
 from tallystick.texts.address_book import UnitEntry, load_book
-from tallystick.texts.text_files import replacing
+from tallystick.texts.text_files import atomic_replace
 from tallystick_gateway.errors import ConfigurationError, DatabaseUnavailable
 from tallystick_gateway.settings import FILE_NAME, Settings, as_toml
 from tallystick_gateway.store.database import URL_VARIABLE, Database
@@ -88,7 +88,7 @@ def fetch(database: Database) -> None:
         path, data = directory / Path(name).name, b64decode(content)
         # The client keeps its own members file up to date.
         if not path.exists() or (path.read_bytes() != data and not name.startswith("members")):
-            with replacing(path, mode=0o600) as temporary:
+            with atomic_replace(path, mode=0o600) as temporary:
                 temporary.write_bytes(data)
 
 

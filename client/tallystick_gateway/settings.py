@@ -39,7 +39,7 @@ from pydantic import (
 
 from tallystick import InvalidArgument, Meter, NameKind
 from tallystick.texts.amounts import parse_amount
-from tallystick.texts.settings_files import Address, Section, checked
+from tallystick.texts.settings_files import Address, Section, validate_settings
 from tallystick.texts.text_files import read_toml
 from tallystick_gateway.errors import ConfigurationError
 
@@ -449,7 +449,7 @@ class Settings(Section):
             and (beside := path.parent / Path(profile).expanduser()).exists()
         ):
             lines["profile"] = beside
-        return checked(cls, lines | {"directory": Path(directory)}, str(path))
+        return validate_settings(cls, lines | {"directory": Path(directory)}, str(path))
 
     @property
     def quoted_names(self) -> list[tuple[NameKind, str]]:

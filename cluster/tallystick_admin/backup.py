@@ -23,7 +23,7 @@ from tallystick_ledger.proofs import checkpoints
 from tallystick_ledger.proofs.checkpoints import Checkpoint
 from tallystick_ledger.proofs.signed_notes import Note
 from tallystick_node.backups.files import Backup, BackupError
-from tallystick_node.backups.writer import Writer
+from tallystick_node.backups.writer import BackupWriter
 from tallystick_node.throttle import Throttle
 
 MIB: Final = 1024 * 1024
@@ -34,7 +34,7 @@ _MOMENT_S: Final = 2.0
 def back_up(
     client: Client,
     backup: Backup,
-    writer: Writer,
+    writer: BackupWriter,
     pace: Throttle,
     *,
     quorum: int | None = None,
@@ -53,7 +53,7 @@ def back_up(
     known = backup.contents.checkpoint
     client.proofs.members(deadline_s=ANSWER_WITHIN_S)
     needed = client.node_history.newest.majority if quorum is None else quorum
-    endpoints, end = _survey(client, needed)
+    endpoints, end = _probe_nodes(client, needed)
     restorations, complaints = client.proofs.restorations(quorum=needed), list[str]()
     if restorations != backup.restorations:
         backup.write_restorations(restorations)
@@ -62,32 +62,32 @@ def back_up(
     saved, members = backup.storage.read(name), client.proofs.members()
     if members.steps and saved != (content := members.encode().encode()):
         backup.storage.write(name, content)
-    writer.use_proofs(members.steps)
+    writer.import_proofs(members.steps)
     if writer.tree_size > end:
-        _explain(client, known)
+        _raise_if_diverged(client, known)
     while end:
         try:
-            for block, row in _blocks(client, writer, endpoints[0], end):
+            for block, row in _fetch_blocks(client, writer, endpoints[0], end):
                 writer.add(block, row)
                 time.sleep(pace.rest_s(len(block) + len(row)))
                 on_copied(writer.tree_size, end)
             # A proof has only a majority's signatures, so an explicit quorum must sign the end.
             proof = writer.proof if quorum is None or writer.tree_size < end else None
-            writer.keep(proof or _signed(client, backup, writer, quorum))
+            writer.commit(proof or _collect_signatures(client, backup, writer, quorum))
             if writer.tree_size >= end:
                 return complaints
         except AccessDenied:
             raise
         except (BackupError, TallystickError, ValueError) as error:
-            writer.drop()
+            writer.roll_back()
             complaints.append(f"{endpoints.pop(0)}: {error}")
             if not endpoints:
-                _explain(client, known)
+                _raise_if_diverged(client, known)
                 raise BackupError("; ".join(complaints)) from error
     return complaints
 
 
-def _explain(client: Client, known: str) -> None:
+def _raise_if_diverged(client: Client, known: str) -> None:
     """Raises `LedgerForked` or `LedgerRestored` if the ledger's log is not a continuation of the
     backup.
     """
@@ -95,7 +95,7 @@ def _explain(client: Client, known: str) -> None:
         client.proofs.checkpoint(since=Note.parse(known), quorum=1)
 
 
-def _survey(client: Client, needed: int) -> tuple[list[str], int]:
+def _probe_nodes(client: Client, needed: int) -> tuple[list[str], int]:
     """Returns the node addresses, with the leader last, and a log size that at least `needed` nodes
     have reached.
 
@@ -116,8 +116,8 @@ def _survey(client: Client, needed: int) -> tuple[list[str], int]:
         time.sleep(_MOMENT_S / 20)
 
 
-def _blocks(
-    client: Client, writer: Writer, endpoint: str, end: int
+def _fetch_blocks(
+    client: Client, writer: BackupWriter, endpoint: str, end: int
 ) -> Iterator[tuple[bytes, bytes]]:
     """Yields log blocks from one node until the backup writer reaches `end` or is full."""
     while writer.tree_size < end and not writer.is_full:
@@ -130,7 +130,9 @@ def _blocks(
                 return
 
 
-def _signed(client: Client, backup: Backup, writer: Writer, quorum: int | None) -> Note:
+def _collect_signatures(
+    client: Client, backup: Backup, writer: BackupWriter, quorum: int | None
+) -> Note:
     """Collects a quorum of node signatures on the checkpoint of the copied log.
 
     Raises:

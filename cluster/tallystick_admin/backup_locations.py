@@ -12,13 +12,13 @@ from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.members_file import History, MembersFile, file_name
 from tallystick_node.backups.files import Backup
-from tallystick_node.backups.storage import Directory, Storage, StorageError
+from tallystick_node.backups.storage import DirectoryStorage, Storage, StorageError
 
 _URL: Final = re.compile(r"[A-Za-z][A-Za-z0-9+.-]*://|s3:/")
 _S3: Final = re.compile(r"s3://(?P<bucket>[\w.-]{3,255})(?P<prefix>(/[^/?#@]+)*)/?", re.ASCII)
 
 
-def storage_at(location: str | Path) -> Storage:
+def open_storage(location: str | Path) -> Storage:
     """Returns the storage for a directory or for `s3://BUCKET/PREFIX`.
 
     Raises:
@@ -27,7 +27,7 @@ def storage_at(location: str | Path) -> Storage:
         CommandFailed: The AWS settings are invalid.
     """
     if isinstance(location, Path) or not _URL.match(location):
-        return Directory(Path(location))
+        return DirectoryStorage(Path(location))
     found = _S3.fullmatch(location)
     if found is None or {".", ".."} & {*found["prefix"].split("/")}:
         raise InvalidArgument(  # without the value, which may contain a password
@@ -45,7 +45,7 @@ def storage_at(location: str | Path) -> Storage:
         raise CommandFailed(f"{location}: {error}.") from error
 
 
-def members_in(backup: Backup, genesis: Genesis) -> tuple[MembersFile, History]:
+def read_members(backup: Backup, genesis: Genesis) -> tuple[MembersFile, History]:
     """Returns a backup's members file and its history. Both are empty if it has no such file.
 
     Raises:

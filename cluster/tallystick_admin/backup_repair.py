@@ -13,7 +13,7 @@ from tallystick_core import block_header
 from tallystick import Client
 from tallystick.errors import AccessDenied, TallystickError
 from tallystick_node.backups.files import Backup, BackupError, DamagedBackupError
-from tallystick_node.backups.log_files import Appender, Part
+from tallystick_node.backups.log_files import Appender, LogFileEntry
 from tallystick_node.throttle import Throttle
 
 
@@ -32,13 +32,13 @@ def repair(client: Client, backup: Backup, pace: Throttle) -> list[str]:
             try:
                 backup.verify(part)
             except DamagedBackupError:
-                _replace(client, backup, part, pace)
+                _refetch_file(client, backup, part, pace)
                 backup.verify(part)
                 repaired.append(part.name)
     return repaired
 
 
-def _replace(client: Client, backup: Backup, part: Part, pace: Throttle) -> None:
+def _refetch_file(client: Client, backup: Backup, part: LogFileEntry, pace: Throttle) -> None:
     """Replaces a file with the data of the first node that has the same."""
     client.proofs.members()  # finds the current nodes
     complaints = []
@@ -54,7 +54,9 @@ def _replace(client: Client, backup: Backup, part: Part, pace: Throttle) -> None
     raise BackupError(f"no node provided {part.name}: {'; '.join(complaints)}")
 
 
-def _fetch(client: Client, endpoint: str, backup: Backup, part: Part, pace: Throttle) -> None:
+def _fetch(
+    client: Client, endpoint: str, backup: Backup, part: LogFileEntry, pace: Throttle
+) -> None:
     sequence = part.first_sequence
     with tempfile.TemporaryFile() as file:
         copy = Appender(file, replace(part, size_bytes=0))

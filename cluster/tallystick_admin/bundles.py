@@ -35,10 +35,10 @@ from tallystick_ledger.signing.keys import is_acceptable_key
 from tallystick_node.admin.join import FINGERPRINT_DIGITS
 from tallystick_node.admin.key_backup import KEPT_FILES
 from tallystick_node.config import CONFIG_FILE
-from tallystick_node.consensus.stale_replica import note_copy
+from tallystick_node.consensus.stale_replica import mark_copy
 from tallystick_node.directory_sync import is_unused, replace_file, sync_directory
 from tallystick_node.errors import AlreadyInitialisedError, NotInitialisedError, WrongStoreError
-from tallystick_node.peers.certificates import is_good_certificate, is_issued_by
+from tallystick_node.peers.certificates import is_issued_by, is_valid_certificate
 from tallystick_node.peers.identity import (
     CA_CERTIFICATE_FILE,
     CERTIFICATE_FILE,
@@ -104,7 +104,7 @@ class KeyRequest:
             )
             pem = found.certificate
             (certificate,) = x509.load_pem_x509_certificates(pem)
-            is_own = pki.names_in(pem) == [pki.node_name(found.raft_id)]
+            is_own = pki.certificate_hosts(pem) == [pki.node_name(found.raft_id)]
             is_sound = is_issued_by(certificate, certificate) and is_acceptable_key(
                 found.cosigner_key
             )
@@ -164,7 +164,7 @@ class Bundle:
                 found = cls({name: archive.open(name).read(_MAX_BYTES) for name in names})
             certificate = found.files[CERTIFICATE_PATH]
             listed = Membership.from_genesis(found.genesis).members[found.raft_id]
-            if not is_good_certificate(
+            if not is_valid_certificate(
                 certificate, listed.transport_identity, found.files[CA_PATH]
             ):
                 raise ValueError(path)
@@ -237,7 +237,7 @@ class Bundle:
         except WrongStoreError:  # the genesis does not list the directory's keys
             settings.unlink()
             raise
-        note_copy(directory)
+        mark_copy(directory)
         self.unpack(directory, CA_PATH, CERTIFICATE_PATH)
         settings.rename(directory / CONFIG_FILE)
         sync_directory(directory)

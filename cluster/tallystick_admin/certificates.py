@@ -21,7 +21,7 @@ from tallystick_cluster.errors import ClusterError
 from tallystick_cluster.node_status import DIRECT, POLL_S
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.membership import Member
-from tallystick_node.peers.certificates import is_good_certificate
+from tallystick_node.peers.certificates import is_valid_certificate
 from tallystick_proto.transport import wire
 from tallystick_proto.v1 import ledger_pb2
 
@@ -43,7 +43,7 @@ class Nodes:
         """Looks up the current membership. Raises the same errors as `agreed_membership`."""
         return cls(ca_pem, tuple(agreed_membership(genesis, ca_pem, endpoints).members.values()))
 
-    def certificate_of(self, member: Member) -> bytes:
+    def fetch_certificate(self, member: Member) -> bytes:
         """Fetches a node's TLS certificate as PEM, and verifies its key and issuer.
 
         Raises:
@@ -61,7 +61,7 @@ class Nodes:
                 f"the server at {member.client_address} presented an unexpected TLS key"
             )
         # Otherwise a node could list other nodes' hosts and get a renewed certificate for them.
-        if not is_good_certificate(shown, member.transport_identity, self.ca_pem):
+        if not is_valid_certificate(shown, member.transport_identity, self.ca_pem):
             raise ClusterError(
                 f"the certificate of node {member.raft_id} is not signed by a trusted CA"
             )
@@ -96,7 +96,7 @@ class Nodes:
                 raise ClusterError(f"node {member.raft_id} is unreachable") from error
 
 
-def authorities_in(pem: bytes) -> list[x509.Certificate]:
+def parse_ca_bundle(pem: bytes) -> list[x509.Certificate]:
     """Parses the certificates in a PEM bundle, raising `CommandFailed` if invalid."""
     try:
         return x509.load_pem_x509_certificates(pem)

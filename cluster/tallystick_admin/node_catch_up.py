@@ -8,13 +8,13 @@ from tallystick_cluster.errors import NodeFailedError
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.manage import log_tail, node_states, process_of, start_node
 from tallystick_cluster.node_status import POLL_S
-from tallystick_node.consensus.stale_replica import votes_again
+from tallystick_node.consensus.stale_replica import may_vote_again
 from tallystick_node.peers.identity import DATABASE_DIRECTORY
 from tallystick_node.storage.disk_space import RESERVE_FILE, total_bytes
 
 
 @dataclass(frozen=True, slots=True)
-class CaughtUp:
+class CatchUpResult:
     """The result of a node's catch-up: the number of reachable nodes, and how many log entries and
     bytes the node copied.
     """
@@ -26,7 +26,7 @@ class CaughtUp:
 
 def catch_up(
     layout: ClusterLayout, raft_id: int, on_copied: Callable[[int, int], None]
-) -> CaughtUp:
+) -> CatchUpResult:
     """Starts a recovered node and waits until it has caught up and can vote again.
 
     `on_copied` is called periodically with the copied and the total number of entries.
@@ -43,9 +43,9 @@ def catch_up(
         own = states[raft_id]
         copied = 0 if own is None else own.applied_index
         on_copied(copied, max((each.commit_index for each in there), default=0))
-        if own is not None and votes_again(directory):
+        if own is not None and may_vote_again(directory):
             files = (directory / DATABASE_DIRECTORY).rglob("*")
             data = (each for each in files if each.is_file() and each.name != RESERVE_FILE)
-            return CaughtUp(len(there), copied, total_bytes(data))
+            return CatchUpResult(len(there), copied, total_bytes(data))
         time.sleep(POLL_S)
     raise NodeFailedError(f"node {raft_id} exited: {log_tail(layout, raft_id)}")

@@ -91,7 +91,7 @@ class _ConflictError(StorageError):
 
 
 @contextmanager
-def _errors() -> Iterator[None]:
+def _translate_errors() -> Iterator[None]:
     """Converts the library's errors to `FileNotFoundError` or `StorageError`."""
     try:
         yield
@@ -124,7 +124,7 @@ class Bucket:
         self._manifest = b""
         self._has_conditions = False
         self._quotes_etags = True
-        with _errors():
+        with _translate_errors():
             self._client = boto3.Session().client("s3", config=_CONFIG)
 
     def __str__(self) -> str:
@@ -134,7 +134,7 @@ class Bucket:
         return nullcontext()
 
     def names(self) -> Iterator[str]:
-        with _errors():
+        with _translate_errors():
             pages = self._client.get_paginator("list_objects_v2")
             for page in pages.paginate(Bucket=self._bucket, Prefix=self._prefix):
                 keys = (each["Key"] for each in page.get("Contents", ()))
@@ -142,7 +142,7 @@ class Bucket:
 
     def read(self, name: str) -> bytes | None:
         try:
-            with _errors():
+            with _translate_errors():
                 response = self._client.get_object(**self._key(name))
                 content: bytes = response["Body"].read(_MAX_SMALL_FILE_BYTES + 1)
         except FileNotFoundError:
@@ -150,7 +150,7 @@ class Bucket:
             return None
         if len(content) > _MAX_SMALL_FILE_BYTES:
             raise StorageError(f"{name} is larger than {_MAX_SMALL_FILE_BYTES:,} bytes")
-        self._remember(name, response["ETag"], content)
+        self._cache_etag(name, response["ETag"], content)
         return content
 
     def write(self, name: str, content: bytes) -> None:
@@ -158,16 +158,16 @@ class Bucket:
             self._require_conditions()
         if name not in self._etags:
             self.read(name)
-        self._remember(name, self._put(name, content, self._etags[name]), content)
+        self._cache_etag(name, self._put(name, content, self._etags[name]), content)
 
     def open(self, name: str) -> IO[bytes]:
-        return io.BufferedReader(_Object(self._client, self._key(name)), _RANGE_BYTES)
+        return io.BufferedReader(_ObjectReader(self._client, self._key(name)), _RANGE_BYTES)
 
     def edit(self, name: str, *, is_new: bool) -> IO[bytes]:
         file = tempfile.TemporaryFile()  # noqa: SIM115 - the caller closes it
         try:
             if not is_new:
-                with _errors():
+                with _translate_errors():
                     shutil.copyfileobj(self._client.get_object(**self._key(name))["Body"], file)
         except BaseException:
             file.close()
@@ -176,7 +176,7 @@ class Bucket:
 
     def save(self, name: str, file: IO[bytes]) -> None:
         etag = None
-        with suppress(FileNotFoundError), _errors():
+        with suppress(FileNotFoundError), _translate_errors():
             etag = self._client.head_object(**self._key(name))["ETag"]
         token = secrets.token_hex(16)
         claimed = json.loads(self._manifest) | {"writer": token}
@@ -194,7 +194,7 @@ class Bucket:
     def _key(self, name: str) -> dict[str, str]:
         return {"Bucket": self._bucket, "Key": self._prefix + name}
 
-    def _remember(self, name: str, etag: str, content: bytes) -> None:
+    def _cache_etag(self, name: str, etag: str, content: bytes) -> None:
         self._etags[name] = etag
         if name == CONTENTS_FILE:
             self._manifest = content
@@ -203,7 +203,7 @@ class Bucket:
         """Writes an object if it has this ETag, or for None if it is missing. Returns its ETag."""
         with suppress(_ConflictError):
             return self._upload(name, body, etag)
-        with _errors():
+        with _translate_errors():
             found = self._client.get_object(**self._key(name))
             with closing(found["Body"]) as stored:
                 # The library repeats a write whose response was lost, and that conflicts with it.
@@ -227,7 +227,7 @@ class Bucket:
         else:
             request["IfMatch"] = etag if self._quotes_etags else etag.strip('"')
         attempts = 0
-        with _errors():
+        with _translate_errors():
             while True:
                 try:
                     return str(self._client.put_object(**request, Body=body)["ETag"])
@@ -254,7 +254,7 @@ class Bucket:
         self._has_conditions = True
 
 
-class _Object(io.RawIOBase):
+class _ObjectReader(io.RawIOBase):
     """A seekable reader of one object, which makes one range request for each read."""
 
     def __init__(self, client: Any, key: dict[str, str]) -> None:  # noqa: ANN401 - untyped library
@@ -272,7 +272,7 @@ class _Object(io.RawIOBase):
 
     def readinto(self, buffer: Any) -> int:  # noqa: ANN401 - any writable buffer
         wanted = f"bytes={self._at}-{self._at + len(buffer) - 1}"
-        with _errors():
+        with _translate_errors():
             try:
                 body = self._client.get_object(**self._key, Range=wanted)["Body"]
                 content = body.read(len(buffer) + 1)

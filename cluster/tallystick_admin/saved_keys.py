@@ -20,14 +20,14 @@ from cryptography.hazmat.primitives.serialization import (
 )
 
 from tallystick.texts.members_files import authorities
-from tallystick_admin.backup_locations import members_in
+from tallystick_admin.backup_locations import read_members
 from tallystick_cluster import pki
 from tallystick_ledger.governance.members_file import History, MembersFile
 from tallystick_ledger.governance.membership import Membership
 from tallystick_node.backups.files import Backup
 from tallystick_node.config import NodeConfig
 from tallystick_node.errors import NodeError
-from tallystick_node.peers.certificates import is_good_certificate
+from tallystick_node.peers.certificates import is_valid_certificate
 from tallystick_node.peers.identity import INCARNATION_BYTES, NodeIdentity
 
 
@@ -48,10 +48,10 @@ class LedgerKeys:
     @classmethod
     def from_backup(cls, backup: Backup) -> Self:
         """Reads and verifies a backup's members file, raising `InvalidArgument` if invalid."""
-        file, history = members_in(backup, backup.genesis)
+        file, history = read_members(backup, backup.genesis)
         return cls(file, history, history.at(backup.contents.tree.size))
 
-    def trusted(self, ca_pem: bytes) -> bytes:
+    def trusted_cas(self, ca_pem: bytes) -> bytes:
         """Returns `ca_pem` with the CAs that operators have added, without those removed."""
         return authorities(ca_pem, self.file, self.history)
 
@@ -65,12 +65,12 @@ class LedgerKeys:
         Raises:
             ValueError: The ledger does not list the CA or the key, or `names` is required.
         """
-        if not _hashes(ca.certificate_pem) <= (self.history.authorities or set()):
+        if not _ca_fingerprints(ca.certificate_pem) <= (self.history.authorities or set()):
             raise ValueError(
                 "the certificate was signed by a different certificate authority, and the "
                 "operators have not approved this one, or have removed it"
             )
-        key, listed = pki.transport_identity(old_pem), pki.names_in(old_pem)
+        key, listed = pki.transport_identity(old_pem), pki.certificate_hosts(old_pem)
         for node in (*self.membership.members.values(), *self.membership.invited.values()):
             own_name = pki.node_name(node.raft_id)
             if key not in {node.transport_identity, node.next_identity} or own_name not in listed:
@@ -95,7 +95,7 @@ class LedgerKeys:
             keys = (load_pem_private_key(saved.key_pem, None), certificate)
             spki = (Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
             is_pair = len({each.public_key().public_bytes(*spki) for each in keys}) == 1
-            known = _hashes(saved.ca_pem)
+            known = _ca_fingerprints(saved.ca_pem)
         except (NodeError, OSError, TypeError, ValueError) as error:
             return f"{directory} cannot be used: {error}."
         member, key = self.membership.members.get(raft_id), saved.member.transport_identity
@@ -114,8 +114,8 @@ class LedgerKeys:
             )
         if certificate.not_valid_after_utc.timestamp() < time.time():
             why = "has expired"
-        elif not (self.history.authorities or set()) <= known or not is_good_certificate(
-            saved.certificate_pem, key, self.trusted(saved.ca_pem)
+        elif not (self.history.authorities or set()) <= known or not is_valid_certificate(
+            saved.certificate_pem, key, self.trusted_cas(saved.ca_pem)
         ):
             why = "predates a change of the certificate authority"
         else:
@@ -126,5 +126,5 @@ class LedgerKeys:
         )
 
 
-def _hashes(ca_pem: bytes) -> set[bytes]:
+def _ca_fingerprints(ca_pem: bytes) -> set[bytes]:
     return {each.fingerprint(SHA256()) for each in x509.load_pem_x509_certificates(ca_pem)}

@@ -30,7 +30,7 @@ _PROVED_WITHIN_S: Final = 30.0
 _CHANGEABLE: Final = 3
 
 
-def who_runs(ca_pem: bytes, endpoints: Sequence[str]) -> GetStatusResponse:
+def newest_status(ca_pem: bytes, endpoints: Sequence[str]) -> GetStatusResponse:
     """Returns the most up-to-date status that any node reports, including that node's view of the
     membership.
 
@@ -68,13 +68,16 @@ def agreed_membership(
         statuses = all_statuses(ca_pem, endpoints)
         if to_change and statuses:
             _require_changeable(statuses[0])
-        said = list(_said(genesis, statuses))
-        keys = [_keys(each.known.values()) for each in said]
+        said = list(_reported_memberships(genesis, statuses))
+        keys = [_comparison_key(each.known.values()) for each in said]
         for membership, own in zip(said, keys, strict=True):
             if len(said) == 1 or keys.count(own) > 1:
                 members = membership.members.values()
                 return replace(
-                    membership, members={each.raft_id: _reached(each, said) for each in members}
+                    membership,
+                    members={
+                        each.raft_id: _with_reported_addresses(each, said) for each in members
+                    },
                 )
         if not said:
             raise ClusterError("no node is reachable")
@@ -105,7 +108,7 @@ def require_proof(client: Client, membership: Membership) -> None:
         time.sleep(POLL_S)
     # The proof contains only the nodes' current keys, not their pending ones.
     members = [replace(each, next_identity=b"") for each in membership.members.values()]
-    if _keys(proved[membership.number].members.values()) != _keys(members):
+    if _comparison_key(proved[membership.number].members.values()) != _comparison_key(members):
         raise ClusterError(
             "a node reported a membership that differs from the one a majority signed: "
             "investigate before continuing"
@@ -118,7 +121,7 @@ def has_recorded_address(
     """Returns whether two nodes, or the only one that responds, have applied a proposal that gives
     a node these addresses.
     """
-    tables = list(_said(genesis, all_statuses(ca_pem, endpoints)))
+    tables = list(_reported_memberships(genesis, all_statuses(ca_pem, endpoints)))
     rows = [NodeRow.decode(row) for table in tables for row in NodeRow.split(table.rows)]
     # Without a proposal, the addresses come from the responding node's own settings.
     found = [(row.raft_id, row.addresses) for row in rows if row.ordered_at]
@@ -145,13 +148,15 @@ def agreed_restorations(client: Client, membership: Membership) -> bytes:
         time.sleep(POLL_S)
 
 
-def _said(genesis: Genesis, statuses: Sequence[GetStatusResponse]) -> Iterator[Membership]:
+def _reported_memberships(
+    genesis: Genesis, statuses: Sequence[GetStatusResponse]
+) -> Iterator[Membership]:
     for status in statuses:
         with suppress(LedgerError, ValueError):
             yield Membership.from_rows(genesis, status.nodes)
 
 
-def _keys(nodes: Iterable[Member]) -> list[Member]:
+def _comparison_key(nodes: Iterable[Member]) -> list[Member]:
     """Returns the members sorted by Raft ID and without addresses, for comparison.
 
     Addresses are dropped because each node takes those of the genesis nodes from its own settings.
@@ -162,7 +167,7 @@ def _keys(nodes: Iterable[Member]) -> list[Member]:
     ]
 
 
-def _reached(member: Member, said: Sequence[Membership]) -> Member:
+def _with_reported_addresses(member: Member, said: Sequence[Membership]) -> Member:
     known = [each.members[member.raft_id] for each in said if member.raft_id in each.members]
     more = dict.fromkeys(" ".join(each.addresses for each in known).split())
     return replace(member, more_client_addresses=tuple(more))

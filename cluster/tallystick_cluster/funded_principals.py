@@ -153,7 +153,9 @@ def fresh_id() -> EnvelopeId:
     return new_envelope_id(time.time_ns() // 1_000_000, os.urandom(ID_RANDOM_BYTES))
 
 
-def sealed(ledger_id: LedgerId, key: SigningKey, envelope_id: EnvelopeId, records: bytes) -> bytes:
+def sign_envelope(
+    ledger_id: LedgerId, key: SigningKey, envelope_id: EnvelopeId, records: bytes
+) -> bytes:
     """Signs encoded records into an envelope that is valid for `LIFETIME_NS`."""
     return seal(key, ledger_id, envelope_id, TimestampNs(time.time_ns() + LIFETIME_NS), records)
 

@@ -18,7 +18,7 @@ DAY_NS: Final = 86_400 * _NS_PER_S
 
 
 @dataclass(frozen=True, slots=True)
-class Terms:
+class GenesisParameters:
     """The parameters chosen for a new ledger's genesis.
 
     Attributes:

@@ -15,13 +15,13 @@ ENDING: Final = (signal.SIGTERM, signal.SIGHUP)
 
 
 @contextmanager
-def ended_by_signals() -> Iterator[None]:
+def interrupt_on_signals() -> Iterator[None]:
     """Raises `KeyboardInterrupt` on SIGTERM or SIGHUP while the `with` body runs."""
 
     def interrupt(_number: int, _frame: FrameType | None) -> NoReturn:
         raise KeyboardInterrupt
 
-    with handled_by(interrupt, *ENDING):
+    with signal_handler(interrupt, *ENDING):
         yield
 
 
@@ -54,7 +54,7 @@ def run_interruptible(main: Coroutine[Any, Any, T]) -> T:
         finally:
             running.clear()
 
-    with handled_by(cancel, *ENDING):
+    with signal_handler(cancel, *ENDING):
         try:
             result = asyncio.run(run())
         except asyncio.CancelledError:
@@ -67,7 +67,7 @@ def run_interruptible(main: Coroutine[Any, Any, T]) -> T:
 
 
 @contextmanager
-def handled_by(handler: Handler, *numbers: signal.Signals) -> Iterator[None]:
+def signal_handler(handler: Handler, *numbers: signal.Signals) -> Iterator[None]:
     previous = {number: signal.signal(number, handler) for number in numbers}
     try:
         yield

@@ -29,7 +29,7 @@ from tallystick.profile import KEYS_DIRECTORY
 from tallystick.texts.text_files import write_text
 from tallystick_cluster import pki
 from tallystick_cluster.errors import ClusterError, ClusterExistsError, NoClusterError
-from tallystick_cluster.genesis_parameters import DEFAULT_ORIGIN, Terms
+from tallystick_cluster.genesis_parameters import DEFAULT_ORIGIN, GenesisParameters
 from tallystick_ledger.genesis import Genesis, GenesisNode
 from tallystick_ledger.ids import LedgerId, PublicKey
 from tallystick_ledger.limits import SEED_BYTES
@@ -172,7 +172,7 @@ def create_cluster(
     entropy: Callable[[int], bytes] = os.urandom,
     origin: str = DEFAULT_ORIGIN,
     checkpoint_every_bytes: int | None = None,
-    terms: Terms | None = None,
+    terms: GenesisParameters | None = None,
 ) -> ClusterLayout:
     """Creates a local cluster of 1 to 9 nodes, with keys and genesis, without starting it.
 
@@ -188,7 +188,7 @@ def create_cluster(
         raise ClusterExistsError(
             f"a cluster already exists in {directory}; remove it or choose another directory"
         )
-    terms = terms or Terms(origin)
+    terms = terms or GenesisParameters(origin)
     _check(terms, entropy)
     (directory / KEYS_DIRECTORY).mkdir(mode=0o700, parents=True, exist_ok=True)
     authority = pki.make_ca(now_ns=now_ns)
@@ -212,7 +212,7 @@ def create_cluster(
     return layout
 
 
-def _check(terms: Terms, entropy: Callable[[int], bytes]) -> None:
+def _check(terms: GenesisParameters, entropy: Callable[[int], bytes]) -> None:
     """Validates the genesis parameters before any file is written."""
     maker, node = (SigningKey(entropy(SEED_BYTES)).public_key for _ in range(2))
     terms.genesis(entropy(32), [GenesisNode(1, bytes(32), node, node)], maker)

@@ -25,10 +25,10 @@ from cryptography.x509 import load_pem_x509_certificate
 
 from tallystick_cluster.errors import NodeFailedError, NodeStateError, NotReadyError
 from tallystick_cluster.layout import ClusterLayout, NodeAddress
-from tallystick_cluster.node_status import POLL_S, STATUS_METHOD, STATUS_TIMEOUT_S, ask_node
+from tallystick_cluster.node_status import POLL_S, STATUS_METHOD, STATUS_TIMEOUT_S, request_status
 from tallystick_ledger.ids import TimestampNs
 from tallystick_ledger.signing.read_token import METADATA_KEY, sign
-from tallystick_node.directory_sync import private
+from tallystick_node.directory_sync import owner_only_opener
 from tallystick_node.peers.identity import CERTIFICATE_FILE, IDENTITY_DIRECTORY
 from tallystick_node.process_setup import launch_environment
 from tallystick_proto.v1 import ledger_pb2
@@ -76,11 +76,11 @@ def _is_same(process: psutil.Process, noted: dict[str, float | str]) -> bool:
     reused the PID.
     """
     if "start" in noted:
-        return _start_of(process.pid) == noted["start"]
+        return _process_identity(process.pid) == noted["start"]
     return abs(process.create_time() - float(noted["started"])) < START_TOLERANCE_S
 
 
-def _start_of(pid: int) -> str:
+def _process_identity(pid: int) -> str:
     """Returns a process's boot ID and start time, which together identify it.
 
     Unlike a wall-clock time, this is not affected by clock changes.
@@ -112,7 +112,7 @@ def start_node(
     if process_of(layout, raft_id) is not None:
         raise NodeStateError(f"node {raft_id} is already running")
     environment = launch_environment(os.environ) | (extra_env or {})
-    with open(directory / LOG_FILE, "ab", opener=private) as log:
+    with open(directory / LOG_FILE, "ab", opener=owner_only_opener) as log:
         process = subprocess.Popen(
             [sys.executable, "-m", "tallystick_node", str(directory)],
             stdin=subprocess.DEVNULL,
@@ -123,8 +123,8 @@ def start_node(
         )
     try:
         started = psutil.Process(process.pid).create_time()
-        noted = {"pid": process.pid, "started": started, "start": _start_of(process.pid)}
-        _note(directory / PID_FILE, json.dumps(noted), process)
+        noted = {"pid": process.pid, "started": started, "start": _process_identity(process.pid)}
+        _write_pid_file(directory / PID_FILE, json.dumps(noted), process)
     except BaseException:
         process.kill()  # without a PID file, the process would be orphaned
         process.wait()
@@ -132,7 +132,7 @@ def start_node(
     return process
 
 
-def _note(path: Path, text: str, process: subprocess.Popen[bytes]) -> None:
+def _write_pid_file(path: Path, text: str, process: subprocess.Popen[bytes]) -> None:
     """Writes a node's PID file. If the disk is full, retries until the node has freed some
     space.
     """
@@ -252,11 +252,11 @@ def ask_status(
 ) -> ledger_pb2.GetStatusResponse | None:
     """Requests a node's status. Returns None if the node does not respond."""
     request = ledger_pb2.GetStatusRequest(with_state_digest=with_digest).SerializeToString()
-    metadata = ((METADATA_KEY, _token(layout, request)),) if with_digest else None
-    return ask_node(layout.ca_pem, address, request, timeout_s, metadata)
+    metadata = ((METADATA_KEY, _status_token(layout, request)),) if with_digest else None
+    return request_status(layout.ca_pem, address, request, timeout_s, metadata)
 
 
-def _token(layout: ClusterLayout, request: bytes) -> bytes:
+def _status_token(layout: ClusterLayout, request: bytes) -> bytes:
     """Signs a status request with the operator's key, which a node requires before it reports its
     state digest.
     """
@@ -278,7 +278,7 @@ def wait_ready(layout: ClusterLayout, timeout_s: float = 30.0, *, nodes: int | N
     wanted = len(layout.nodes) if nodes is None else nodes
     deadline_s = time.monotonic() + timeout_s
     while time.monotonic() < deadline_s:
-        statuses = _statuses_with_leader(layout, _running(layout, wanted), wanted)
+        statuses = _statuses_with_leader(layout, _require_running(layout, wanted), wanted)
         leaders = {status.leader.raft_id for status in statuses}
         is_led = any(status.role == "leader" for status in statuses)
         if len(statuses) >= wanted and len(leaders) == 1 and is_led:
@@ -287,7 +287,7 @@ def wait_ready(layout: ClusterLayout, timeout_s: float = 30.0, *, nodes: int | N
     message = (
         f"no leader was elected within {timeout_s:.0f} s; see {LOG_FILE} in the node directories"
     )
-    if expired := _expired(layout):
+    if expired := _expired_certificates(layout):
         message = f"certificates have expired; renew them with `tallystick node renew`: {expired}"
     raise NotReadyError(message)
 
@@ -303,7 +303,7 @@ def start_all(layout: ClusterLayout, timeout_s: float = 30.0) -> int:
     return wait_ready(layout, timeout_s)
 
 
-def _expired(layout: ClusterLayout) -> str:
+def _expired_certificates(layout: ClusterLayout) -> str:
     """Returns the paths of any expired node certificates, separated by commas."""
     directories = [layout.node_directory(node.raft_id) for node in layout.nodes]
     paths = [directory / IDENTITY_DIRECTORY / CERTIFICATE_FILE for directory in directories]
@@ -334,7 +334,7 @@ def wait_answer(layout: ClusterLayout, raft_id: int, timeout_s: float = START_TI
     return False
 
 
-def _running(layout: ClusterLayout, wanted: int) -> list[NodeAddress]:
+def _require_running(layout: ClusterLayout, wanted: int) -> list[NodeAddress]:
     """Returns the running nodes, or raises `NodeFailedError` if fewer than `wanted`."""
     running = [node for node in layout.nodes if process_of(layout, node.raft_id) is not None]
     if len(running) < wanted:

@@ -21,7 +21,7 @@ from tallystick import Client
 from tallystick.profile import FILE_NAME
 from tallystick.texts.text_files import locked, write_text
 from tallystick_cluster import pki
-from tallystick_cluster.agreed_membership import agreed_restorations, who_runs
+from tallystick_cluster.agreed_membership import agreed_restorations, newest_status
 from tallystick_cluster.errors import (
     AdditionCancelledError,
     ClusterError,
@@ -50,7 +50,7 @@ from tallystick_ledger.governance.members_file import file_name
 from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.records import Node, NodeDetails, NodeOperation, NodeRole
 from tallystick_ledger.signing.keys import SigningKey
-from tallystick_node.admin.key_backup import keep, keep_of
+from tallystick_node.admin.key_backup import back_up_keys, key_backup_path
 from tallystick_node.backups.files import Backup
 from tallystick_node.config import CONFIG_FILE, NodeConfig
 from tallystick_node.directory_sync import replace_file
@@ -89,7 +89,7 @@ def add_node(layout: ClusterLayout, on_copied: OnCopied = lambda _, __: None) ->
         NodeError, OSError: The node's directory cannot be created.
         TallystickError: The ledger rejected the change.
     """
-    with _alone(layout):
+    with _add_node_lock(layout):
         larger = _join(layout, on_copied)
         _finish(larger)
     return larger
@@ -103,7 +103,7 @@ def replace_node(
     The old node need not be running, but a majority must be. Raises the same errors as `add_node`
     and `remove_node`.
     """
-    with _alone(layout):
+    with _add_node_lock(layout):
         larger = _join(layout, on_copied)
         smaller = remove_node(larger, raft_id)
         _finish(larger)
@@ -120,7 +120,7 @@ def remove_node(layout: ClusterLayout, raft_id: int) -> ClusterLayout:
         TallystickError: The ledger rejected the change.
     """
     smaller = replace(layout, nodes=tuple(e for e in layout.nodes if e.raft_id != raft_id))
-    membership = _membership(smaller, _newest(smaller))
+    membership = _membership(smaller, _newest_status(smaller))
     if raft_id not in membership.known:
         raise ClusterError(f"node {raft_id} is not a member of the ledger")
     is_ordered = any(
@@ -139,7 +139,7 @@ def remove_node(layout: ClusterLayout, raft_id: int) -> ClusterLayout:
     return smaller
 
 
-def follow_restore(layout: ClusterLayout, backup: Backup) -> None:
+def sync_after_restore(layout: ClusterLayout, backup: Backup) -> None:
     """Resets the cluster's own files to a backup's membership, once all members are restored.
 
     Nodes that joined after the backup are stopped, and their directories are renamed, because the
@@ -159,16 +159,16 @@ def follow_restore(layout: ClusterLayout, backup: Backup) -> None:
     lost = [node.raft_id for node in layout.nodes if node.raft_id not in members]
     stop_nodes(layout, lost)
     for node in map(layout.node_directory, lost):
-        for each in filter(Path.exists, (node, keep_of(node))):
+        for each in filter(Path.exists, (node, key_backup_path(node))):
             each.rename(layout.directory / f"discarded-{time.time_ns()}-{each.name}")
     # The profile's cached members file may prove changes that the ledger has lost.
     (layout.directory / file_name(layout.ledger_id)).unlink(missing_ok=True)
-    _save(layout, replace(layout, nodes=tuple(map(_address_of, directories.values()))))
+    _save(layout, replace(layout, nodes=tuple(map(_read_node_address, directories.values()))))
 
 
-def follow_move(layout: ClusterLayout, raft_id: int) -> None:
+def sync_after_move(layout: ClusterLayout, raft_id: int) -> None:
     """Updates the cluster's own files from a moved node's settings, and restarts it if it runs."""
-    moved = _address_of(layout.node_directory(raft_id))
+    moved = _read_node_address(layout.node_directory(raft_id))
     nodes = tuple(moved if node.raft_id == raft_id else node for node in layout.nodes)
     _save(layout, now := replace(layout, nodes=nodes))
     if stop_nodes(now, [raft_id]):
@@ -176,13 +176,13 @@ def follow_move(layout: ClusterLayout, raft_id: int) -> None:
         wait_answer(now, raft_id, STEP_TIMEOUT_S)
 
 
-def _address_of(directory: Path) -> NodeAddress:
+def _read_node_address(directory: Path) -> NodeAddress:
     found = NodeConfig.load(directory)
     metrics = found.listen_metrics or ""
     return NodeAddress(found.raft_id, found.listen_client, found.listen_peer, metrics)
 
 
-def _alone(layout: ClusterLayout) -> AbstractContextManager[None]:
+def _add_node_lock(layout: ClusterLayout) -> AbstractContextManager[None]:
     """Returns the lock that prevents two nodes from being added concurrently.
 
     A second call would otherwise treat the first one's node as an interrupted addition.
@@ -192,27 +192,27 @@ def _alone(layout: ClusterLayout) -> AbstractContextManager[None]:
 
 def _join(layout: ClusterLayout, on_copied: OnCopied) -> ClusterLayout:
     """Adds one node to the cluster, and rolls the change back if it is interrupted."""
-    membership = _membership(layout, _newest(layout))
+    membership = _membership(layout, _newest_status(layout))
     larger, address = _prepare(layout, _next_id(layout, membership))
     try:
-        _bring_in(layout, larger, address, membership, on_copied)
+        _invite_and_start(layout, larger, address, membership, on_copied)
     except (KeyboardInterrupt, AdditionCancelledError):
-        _call_off(larger, address.raft_id)
+        _roll_back_addition(larger, address.raft_id)
         why = f"adding node {address.raft_id} was cancelled; the other nodes are unchanged"
         raise AdditionCancelledError(why) from None
     return larger
 
 
-def _call_off(layout: ClusterLayout, raft_id: int) -> None:
+def _roll_back_addition(layout: ClusterLayout, raft_id: int) -> None:
     """Rolls back an unfinished node addition and deletes the node's files."""
-    if raft_id in _membership(layout, _newest(layout)).known:
+    if raft_id in _membership(layout, _newest_status(layout)).known:
         remove_node(layout, raft_id)
     directory = layout.node_directory(raft_id)
-    for each in (directory, keep_of(directory)):
+    for each in (directory, key_backup_path(directory)):
         shutil.rmtree(each, ignore_errors=True)
 
 
-def _bring_in(
+def _invite_and_start(
     layout: ClusterLayout,
     larger: ClusterLayout,
     address: NodeAddress,
@@ -222,14 +222,14 @@ def _bring_in(
     """Invites and starts a prepared node, and waits until it becomes a voter."""
     raft_id = address.raft_id
     if raft_id not in membership.known:
-        details = _details(larger, address)
+        details = _invitation_details(larger, address)
         _order(layout, Node(NodeOperation.INVITE, raft_id, NodeRole.VOTER, details))
         _wait(layout, f"node {raft_id} is invited", lambda membership: raft_id in membership.known)
     _initialise(larger, raft_id)
     _save(layout, larger)
     if process_of(larger, raft_id) is None:
         start_node(larger, raft_id)
-    while raft_id not in (membership := _membership(layout, now := _newest(layout))).voters:
+    while raft_id not in (membership := _membership(layout, now := _newest_status(layout))).voters:
         if raft_id in membership.gone:
             raise AdditionCancelledError(f"the operators have removed node {raft_id}")
         if process_of(larger, raft_id) is None:
@@ -261,7 +261,7 @@ def _prepare(layout: ClusterLayout, raft_id: int) -> tuple[ClusterLayout, NodeAd
     directory = layout.node_directory(raft_id)
     others = tuple(node for node in layout.nodes if node.raft_id != raft_id)
     if (directory / CONFIG_FILE).exists():
-        address = _address_of(directory)
+        address = _read_node_address(directory)
         return replace(layout, nodes=(*others, address)), address
     directory.mkdir(mode=0o700, exist_ok=True)
     (directory / _UNFINISHED_FILE).touch()
@@ -276,7 +276,7 @@ def _prepare(layout: ClusterLayout, raft_id: int) -> tuple[ClusterLayout, NodeAd
     return larger, address
 
 
-def _details(layout: ClusterLayout, address: NodeAddress) -> NodeDetails:
+def _invitation_details(layout: ClusterLayout, address: NodeAddress) -> NodeDetails:
     """Returns the details for inviting a node: its public keys, its addresses, and proof that it
     holds the private keys.
     """
@@ -303,10 +303,10 @@ def _initialise(layout: ClusterLayout, raft_id: int) -> None:
     if (directory / DATABASE_DIRECTORY).exists():
         shutil.rmtree(directory / DATABASE_DIRECTORY)  # partly initialised; no node has used it
     with _client(layout) as client:
-        if restorations := agreed_restorations(client, _membership(layout, _newest(layout))):
+        if restorations := agreed_restorations(client, _membership(layout, _newest_status(layout))):
             replace_file(directory / RESTORED_FILE, restorations)
-    initialise(directory, layout.genesis, raft_id, nodes=_newest(layout).nodes)
-    keep(directory)
+    initialise(directory, layout.genesis, raft_id, nodes=_newest_status(layout).nodes)
+    back_up_keys(directory)
 
 
 def _order(layout: ClusterLayout, order: Node) -> None:
@@ -319,13 +319,13 @@ def _client(layout: ClusterLayout) -> Client:
     return Client(layout.endpoints, layout.genesis, tls=layout.ca_pem, signer=layout.operator_key)
 
 
-def _newest(layout: ClusterLayout) -> GetStatusResponse:
+def _newest_status(layout: ClusterLayout) -> GetStatusResponse:
     """Returns the status of the most up-to-date node.
 
     Raises:
         ClusterError: No node is reachable, or the rules do not support membership changes.
     """
-    return who_runs(layout.ca_pem, layout.endpoints)
+    return newest_status(layout.ca_pem, layout.endpoints)
 
 
 def _membership(layout: ClusterLayout, status: GetStatusResponse) -> Membership:
@@ -334,7 +334,7 @@ def _membership(layout: ClusterLayout, status: GetStatusResponse) -> Membership:
 
 def _wait(layout: ClusterLayout, what: str, condition: Callable[[Membership], bool]) -> None:
     deadline_s = time.monotonic() + STEP_TIMEOUT_S
-    while not condition(_membership(layout, _newest(layout))):
+    while not condition(_membership(layout, _newest_status(layout))):
         if time.monotonic() > deadline_s:
             raise NotReadyError(
                 f"timed out after {STEP_TIMEOUT_S:.0f} s waiting until {what}. More operators may "

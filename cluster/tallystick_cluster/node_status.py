@@ -22,12 +22,12 @@ def all_statuses(ca_pem: bytes, endpoints: Sequence[str]) -> list[ledger_pb2.Get
     Each status includes the membership table.
     """
     request = ledger_pb2.GetStatusRequest(with_nodes=True).SerializeToString()
-    answers = [ask_node(ca_pem, each, request, STATUS_TIMEOUT_S) for each in endpoints]
+    answers = [request_status(ca_pem, each, request, STATUS_TIMEOUT_S) for each in endpoints]
     found = [each for each in answers if each is not None]
     return sorted(found, key=lambda each: each.applied_index, reverse=True)
 
 
-def ask_node(
+def request_status(
     ca_pem: bytes,
     address: str,
     request: bytes,

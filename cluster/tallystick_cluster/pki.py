@@ -122,13 +122,13 @@ def make_ca(*, now_ns: int, cluster_name: str = "tallystick") -> CertificateAuth
             x509.NameAttribute(NameOID.COMMON_NAME, f"{cluster_name} private authority"),
         ]
     )
-    return _authority(ec.generate_private_key(ec.SECP256R1()), name, now_ns)
+    return _build_ca(ec.generate_private_key(ec.SECP256R1()), name, now_ns)
 
 
-def _authority(
+def _build_ca(
     key: ec.EllipticCurvePrivateKey, name: x509.Name, now_ns: int
 ) -> CertificateAuthority:
-    now = _datetime_of(now_ns)
+    now = _to_datetime(now_ns)
     certificate = (
         x509.CertificateBuilder()
         .subject_name(name)
@@ -177,7 +177,7 @@ def create_certificate_request(raft_id: int, *, authorities: bytes, now_ns: int)
     certificate. `authorities` holds the CA certificates that peers must chain to, as PEM.
     """
     key, own_name = ec.generate_private_key(ec.SECP256R1()), node_name(raft_id)
-    itself = _authority(key, _common_name(own_name), now_ns)
+    itself = _build_ca(key, _common_name(own_name), now_ns)
     certificate_pem = _sign(
         itself, own_name, key.public_key(), _alternative_names([own_name]), now_ns
     )
@@ -260,7 +260,7 @@ def replace_certificate(
         ValueError: The certificate does not belong to this node.
     """
     old = _load_certificate(certificate_pem)
-    alternatives = _alternatives_of(old)
+    alternatives = _read_alternative_names(old)
     if old.subject != _common_name(node_name(raft_id)):
         raise ValueError(f"the certificate does not belong to node {raft_id}")
     if names is not None:
@@ -268,12 +268,12 @@ def replace_certificate(
     return _sign_again(ca, old, alternatives, now_ns)
 
 
-def names_in(certificate_pem: bytes) -> list[str]:
+def certificate_hosts(certificate_pem: bytes) -> list[str]:
     """Returns a node certificate's host names and IP addresses, or raises `ValueError`."""
-    return [str(each.value) for each in _alternatives_of(_load_certificate(certificate_pem))]
+    return [str(each.value) for each in _read_alternative_names(_load_certificate(certificate_pem))]
 
 
-def _alternatives_of(certificate: x509.Certificate) -> x509.SubjectAlternativeName:
+def _read_alternative_names(certificate: x509.Certificate) -> x509.SubjectAlternativeName:
     try:
         return certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     except x509.ExtensionNotFound as error:
@@ -300,7 +300,7 @@ def _sign(
     """Signs a node certificate for TLS server and client authentication."""
     ca_certificate = _load_certificate(ca.certificate_pem)
     ca_key = _load_key(ca.key_pem)
-    now = _datetime_of(now_ns)
+    now = _to_datetime(now_ns)
     certificate = (
         x509.CertificateBuilder()
         .subject_name(_common_name(own_name))
@@ -396,7 +396,7 @@ def _write_private(path: Path, content: bytes) -> None:
         os.fsync(file.fileno())
 
 
-def _datetime_of(now_ns: int) -> datetime:
+def _to_datetime(now_ns: int) -> datetime:
     # X.509 times are whole seconds.
     return datetime.fromtimestamp(now_ns // 1_000_000_000, UTC)
 

@@ -9,7 +9,7 @@ from tallystick.profile import FILE_NAME
 from tallystick.texts.text_files import write_text
 from tallystick_cluster.layout import CLUSTER_FILE, ClusterLayout, free_addresses
 from tallystick_cluster.manage import process_of
-from tallystick_node.admin.key_backup import keep_of
+from tallystick_node.admin.key_backup import key_backup_path
 from tallystick_node.config import CONFIG_FILE
 
 _ADDRESSES: Final = ("client", "peer", "metrics")
@@ -30,7 +30,7 @@ def reassign_taken_ports(layout: ClusterLayout) -> dict[str, str]:
     taken = [address for address in used if is_taken(address)]
     moved = dict(zip(taken, free_addresses(len(taken)), strict=True))
     directories = [layout.node_directory(node.raft_id) for node in layout.nodes]
-    nodes = [each / CONFIG_FILE for node in directories for each in (node, keep_of(node))]
+    nodes = [each / CONFIG_FILE for node in directories for each in (node, key_backup_path(node))]
     # Write cluster.json last, so that a retry after an interruption finds the same ports in use.
     for path in (*nodes, layout.directory / FILE_NAME, layout.directory / CLUSTER_FILE):
         if moved and path.exists():

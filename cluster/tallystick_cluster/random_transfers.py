@@ -19,7 +19,7 @@ from grpc import aio
 
 from tallystick.keys.keyfile import Signer
 from tallystick_cluster.errors import ClusterError
-from tallystick_cluster.funded_principals import fresh_id, plan_population, sealed
+from tallystick_cluster.funded_principals import fresh_id, plan_population, sign_envelope
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.manage import node_states
 from tallystick_cluster.node_status import DIRECT
@@ -81,7 +81,7 @@ class Traffic:
         payer, payee = generator.sample(self.parties, 2)
         amount = Amount(generator.randint(1, MAX_TRANSFER))
         record = Transfer(payer.account, payee.account, amount).encode(os.urandom(NONCE_BYTES))
-        return sealed(self.ledger_id, payer.key, fresh_id(), record)
+        return sign_envelope(self.ledger_id, payer.key, fresh_id(), record)
 
 
 def setup_traffic(layout: ClusterLayout) -> Traffic:
@@ -126,7 +126,7 @@ def submit_all(layout: ClusterLayout, messages: Iterable[bytes]) -> None:
             while True:
                 submit = submit or _submit_of_leader(layout, channels)
                 answer = submit(message, timeout=SETUP_TIMEOUT_S) if submit else None
-                if answer is not None and not (codes := codes_of(answer)) & UNDECIDED:
+                if answer is not None and not (codes := status_codes(answer)) & UNDECIDED:
                     break
                 if time.monotonic() > deadline_s:
                     raise ClusterError("timed out waiting for a leader to accept the setup records")
@@ -141,7 +141,7 @@ def submit_all(layout: ClusterLayout, messages: Iterable[bytes]) -> None:
                 )
 
 
-def codes_of(answer: wire.SubmitResponse) -> set[Code]:
+def status_codes(answer: wire.SubmitResponse) -> set[Code]:
     outcomes = answer.outcomes
     found = {outcomes[at : at + 2] for at in range(0, len(outcomes), OUTCOME_BYTES)}
     return {Code(int.from_bytes(code, "little")) for code in found}

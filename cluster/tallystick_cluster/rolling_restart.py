@@ -62,7 +62,7 @@ def _restart_nodes(layout: ClusterLayout, timeout_s: float) -> list[int]:
 def _wait_healthy(layout: ClusterLayout, timeout_s: float, restarted: Sequence[int]) -> int:
     """Waits until all nodes are connected and caught up, and returns the leader's ID."""
     deadline_s, committed = time.monotonic() + timeout_s, None
-    rest = _rest(layout, restarted)
+    rest = _describe_remaining(layout, restarted)
     while True:
         states = node_states(layout)
         for state in states:
@@ -76,7 +76,7 @@ def _wait_healthy(layout: ClusterLayout, timeout_s: float, restarted: Sequence[i
         if not missing and len(leaders) == 1:
             return leaders[0]
         if time.monotonic() > deadline_s:
-            raise NotReadyError(_why(states, missing, timeout_s) + rest)
+            raise NotReadyError(_timeout_message(states, missing, timeout_s) + rest)
         committed = max((status.commit_index for status in statuses), default=None)
         time.sleep(POLL_S)
 
@@ -90,7 +90,7 @@ def _is_whole(status: GetStatusResponse | None, committed: int | None) -> bool:
     )
 
 
-def _why(states: Sequence[NodeState], missing: Sequence[int], timeout_s: float) -> str:
+def _timeout_message(states: Sequence[NodeState], missing: Sequence[int], timeout_s: float) -> str:
     silent = [state.raft_id for state in states if state.status is None]
     if silent:
         return f"node {silent[0]} did not respond within {timeout_s:.0f} s"
@@ -99,7 +99,7 @@ def _why(states: Sequence[NodeState], missing: Sequence[int], timeout_s: float) 
     return f"no leader was elected within {timeout_s:.0f} s"
 
 
-def _rest(layout: ClusterLayout, restarted: Sequence[int]) -> str:
+def _describe_remaining(layout: ClusterLayout, restarted: Sequence[int]) -> str:
     """Describes the nodes that have not been restarted yet, or returns ""."""
     rest = [str(node.raft_id) for node in layout.nodes if node.raft_id not in restarted]
     return f"; not restarted: node {', '.join(rest)}" if rest else ""

@@ -61,7 +61,7 @@ class AcknowledgementLog:
         """
         return self._newest
 
-    def tell(self, envelope: bytes, told: Acknowledgement, sent_after: int) -> None:
+    def record(self, envelope: bytes, told: Acknowledgement, sent_after: int) -> None:
         """Records an acknowledgement and checks it against earlier ones.
 
         `sent_after` is the value of `newest` before the envelope was first sent.
@@ -71,11 +71,11 @@ class AcknowledgementLog:
         if before is not None:
             self.repeats += 1
             if before != told:
-                self._contradict(digest, f"acknowledged as {before}, then as {told}")
+                self._report_conflict(digest, f"acknowledged as {before}, then as {told}")
             return
         self.told[digest] = told
         if told.first_sequence <= sent_after:
-            self._contradict(
+            self._report_conflict(
                 digest,
                 f"sent after sequence number {sent_after} was acknowledged, but sequenced "
                 f"earlier: {told}",
@@ -86,18 +86,18 @@ class AcknowledgementLog:
             if not future.done():
                 future.set_result(None)
 
-    def refuse(self, envelope: bytes, code: Code) -> None:
+    def record_rejection(self, envelope: bytes, code: Code) -> None:
         """Records an envelope's permanent rejection, and reports a contradiction if the envelope
         was also acknowledged.
         """
         self.refused[code.name] += 1
         digest = header_digest(envelope)
         if digest in self.told:
-            self._contradict(
+            self._report_conflict(
                 digest, f"acknowledged as {self.told[digest]}, then rejected with {code.name}"
             )
 
-    async def until(self, count: int) -> None:
+    async def wait_for_total(self, count: int) -> None:
         if len(self.told) >= count:
             return
         future: asyncio.Future[None] = asyncio.get_running_loop().create_future()
@@ -106,7 +106,7 @@ class AcknowledgementLog:
         await future
 
     async def more(self, count: int) -> None:
-        await self.until(len(self.told) + count)
+        await self.wait_for_total(len(self.told) + count)
 
-    def _contradict(self, digest: bytes, what: str) -> None:
+    def _report_conflict(self, digest: bytes, what: str) -> None:
         self.contradictions.append(f"envelope {digest.hex()[:16]}: {what}")

@@ -29,11 +29,11 @@ def demo(
     if context.invoked_subcommand is not None:
         return
     reporter = Reporter(to_stderr=as_json)
-    with place.playing("tallystick demo", keep, reporter) as directory:
+    with place.demo_directory("tallystick demo", keep, reporter) as directory:
         options = place.Options(directory, requests, in_flight, seed, keep is not None)
         figures = run_demo(options, reporter)
     reporter.figures(figures)
-    place.end(figures.as_json(), ok=figures.holds, as_json=as_json)
+    place.report_and_exit(figures.as_json(), ok=figures.holds, as_json=as_json)
 
 
 app.command()(economy)

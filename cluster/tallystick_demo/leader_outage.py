@@ -46,7 +46,7 @@ async def kill_and_restart(layout: ClusterLayout, tell: Callable[[str], None]) -
         NotReadyError: There is no leader, or the node did not catch up in time.
         NodeStateError: The leader's process had already exited.
     """
-    node = await _leader(layout, time.monotonic() + LEADER_TIMEOUT_S)
+    node = await _wait_for_leader(layout, time.monotonic() + LEADER_TIMEOUT_S)
     await asyncio.to_thread(kill_node, layout, node)
     killed_at_s = time.monotonic()
     tell(f"node {node}, the leader, was killed with SIGKILL")
@@ -54,12 +54,12 @@ async def kill_and_restart(layout: ClusterLayout, tell: Callable[[str], None]) -
     await asyncio.to_thread(start_node, layout, node)
     started_at_s = time.monotonic()
     tell(f"node {node} was restarted")
-    successor = await _caught_up(layout, node, started_at_s + CATCH_UP_TIMEOUT_S)
+    successor = await _wait_for_catch_up(layout, node, started_at_s + CATCH_UP_TIMEOUT_S)
     tell(f"node {node} has caught up; node {successor} is the leader")
     return Outage(node, successor, killed_at_s, started_at_s, time.monotonic())
 
 
-def leader_among(states: Sequence[NodeState]) -> int:
+def find_leader(states: Sequence[NodeState]) -> int:
     """Returns the Raft id of the node that reports itself as leader.
 
     Raises:
@@ -71,7 +71,7 @@ def leader_among(states: Sequence[NodeState]) -> int:
     return leaders[0]
 
 
-def longest_silence_s(acknowledged_at_s: Sequence[float], killed_at_s: float) -> float:
+def longest_gap_s(acknowledged_at_s: Sequence[float], killed_at_s: float) -> float:
     """Returns the longest gap between acknowledgements after the leader was killed, in seconds.
 
     `acknowledged_at_s` must be ascending and use the same clock as `killed_at_s`.
@@ -80,18 +80,18 @@ def longest_silence_s(acknowledged_at_s: Sequence[float], killed_at_s: float) ->
     return max((later - earlier for earlier, later in pairwise(after)), default=0.0)
 
 
-async def _leader(layout: ClusterLayout, deadline_s: float) -> int:
+async def _wait_for_leader(layout: ClusterLayout, deadline_s: float) -> int:
     """Polls until exactly one node is leader and returns its Raft id."""
     while True:
         try:
-            return leader_among(await asyncio.to_thread(node_states, layout))
+            return find_leader(await asyncio.to_thread(node_states, layout))
         except NotReadyError:
             if time.monotonic() > deadline_s:
                 raise
         await asyncio.sleep(POLL_S)
 
 
-async def _caught_up(layout: ClusterLayout, node: int, deadline_s: float) -> int:
+async def _wait_for_catch_up(layout: ClusterLayout, node: int, deadline_s: float) -> int:
     """Waits until `node` has caught up and returns the Raft id of its leader.
 
     The node has caught up once it has applied everything that was committed when it first

@@ -61,7 +61,7 @@ class Evidence:
     receipt: SignedReceipt | None
 
 
-def prove(evidence: Evidence) -> list[Check]:
+def run_checks(evidence: Evidence) -> list[Check]:
     checks: tuple[Callable[[Evidence], Check], ...] = (
         exactly_once,
         same_log,

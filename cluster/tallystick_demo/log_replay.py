@@ -14,7 +14,7 @@ from tallystick_core import Applied, Kernel
 
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_demo.acknowledgements import Acknowledgement
-from tallystick_demo.node_store_checks import all_stores, executed_by
+from tallystick_demo.node_store_checks import all_stores, executed_envelopes
 from tallystick_ledger import limits
 from tallystick_ledger.encoding.envelope import Envelope
 from tallystick_ledger.ids import AccountId, HoldId, LedgerId, object_id
@@ -96,7 +96,7 @@ class _Replay:
 
     def run(self) -> NodeReplay:
         found, kernel = self._found, self._kernel
-        checkpoint = self._store.load_checkpoint()
+        checkpoint = self._store.load_snapshot()
         end = max(self._common, 0 if checkpoint is None else checkpoint[0])
         for index, payload in self._store.payloads(1, end + 1):
             if payload:
@@ -126,7 +126,7 @@ class _Replay:
 
     def _read(self, payload: bytes, applied: Applied) -> None:
         """Records the executed envelopes of one block."""
-        for envelope, told in executed_by(payload, applied):
+        for envelope, told in executed_envelopes(payload, applied):
             self._found.executed[hashlib.sha256(envelope.data).digest()].append(told)
             self._read_records(envelope, told.results)
 

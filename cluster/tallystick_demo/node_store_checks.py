@@ -25,7 +25,7 @@ from tallystick_node.storage import Store
 
 
 @dataclass(slots=True)
-class Holding:
+class StoreContents:
     """The log entries, executed envelopes and final state found by replaying one node's log.
 
     Attributes:
@@ -71,7 +71,7 @@ def all_stores(layout: ClusterLayout) -> Iterator[tuple[dict[int, Store], int]]:
         yield stores, min(store.last_index for store in stores.values())
 
 
-def read_holdings(layout: ClusterLayout) -> list[Holding]:
+def read_holdings(layout: ClusterLayout) -> list[StoreContents]:
     """Replays every stopped node's log up to the last index that all nodes have.
 
     Raises:
@@ -84,20 +84,22 @@ def read_holdings(layout: ClusterLayout) -> list[Holding]:
         ]
 
 
-def _replay(raft_id: int, store: Store, last_index: int, genesis: bytes) -> Holding:
-    holding = Holding(raft_id)
+def _replay(raft_id: int, store: Store, last_index: int, genesis: bytes) -> StoreContents:
+    holding = StoreContents(raft_id)
     kernel = Kernel(genesis)
     for _, payload in store.payloads(1, last_index + 1):
         holding.entries.append(hashlib.sha256(payload).digest())
         if payload:
-            for envelope, told in executed_by(payload, kernel.apply(payload)):
+            for envelope, told in executed_envelopes(payload, kernel.apply(payload)):
                 holding.executed.setdefault(header_digest(envelope.data), []).append(told)
     holding.state_digest = kernel.state_digest()
     holding.violations = kernel.verify_invariants()
     return holding
 
 
-def executed_by(payload: bytes, applied: Applied) -> Iterator[tuple[Envelope, Acknowledgement]]:
+def executed_envelopes(
+    payload: bytes, applied: Applied
+) -> Iterator[tuple[Envelope, Acknowledgement]]:
     """Yields (envelope, outcome) for each envelope executed in a block, skipping duplicates."""
     at, results = 0, applied.results
     for envelope, (code, _, count, sequence, timestamp_ns) in zip(
@@ -109,7 +111,7 @@ def executed_by(payload: bytes, applied: Applied) -> Iterator[tuple[Envelope, Ac
 
 
 def compare(
-    holdings: list[Holding], witness: AcknowledgementLog, told_digest: bytes | None = None
+    holdings: list[StoreContents], witness: AcknowledgementLog, told_digest: bytes | None = None
 ) -> list[str]:
     """Returns all inconsistencies among the nodes and the clients' acknowledgements.
 

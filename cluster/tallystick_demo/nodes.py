@@ -15,7 +15,7 @@ from rich.markup import escape
 
 from tallystick import AsyncClient
 from tallystick_cluster.errors import DemoError, NodeFailedError, NotReadyError
-from tallystick_cluster.interrupts import ENDING, handled_by
+from tallystick_cluster.interrupts import ENDING, signal_handler
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.manage import (
     log_tail,
@@ -36,7 +36,7 @@ POLL_S: Final = 0.1
 
 
 @asynccontextmanager
-async def led(layout: ClusterLayout, screen: Screen) -> AsyncIterator[AsyncClient]:
+async def running_cluster(layout: ClusterLayout, screen: Screen) -> AsyncIterator[AsyncClient]:
     """Starts the nodes, waits for a leader and yields an operator client.
 
     Raises:
@@ -62,7 +62,7 @@ async def led(layout: ClusterLayout, screen: Screen) -> AsyncIterator[AsyncClien
 
 
 @contextmanager
-def first_failure() -> Iterator[None]:
+def raise_first_failure() -> Iterator[None]:
     """Re-raises only a task group's first exception, since later ones are its consequences."""
     try:
         yield
@@ -73,7 +73,7 @@ def first_failure() -> Iterator[None]:
         raise error from None
 
 
-async def agreed(layout: ClusterLayout) -> list[ReportedState]:
+async def wait_for_agreement(layout: ClusterLayout) -> list[ReportedState]:
     """Waits until all nodes reach the same sequence number and returns their states.
 
     Raises:
@@ -125,7 +125,7 @@ def nodes_stopped(layout: ClusterLayout, screen: Screen) -> Iterator[None]:
         raise
     finally:
         with (
-            handled_by(signal.SIG_IGN, signal.SIGINT, *ENDING),
+            signal_handler(signal.SIG_IGN, signal.SIGINT, *ENDING),
             timed(screen, "nodes stopped cleanly"),
         ):
             stop_nodes(layout)

@@ -18,7 +18,7 @@ import typer
 
 from tallystick import TallystickError
 from tallystick_cluster.errors import ClusterError
-from tallystick_cluster.interrupts import ended_by_signals
+from tallystick_cluster.interrupts import interrupt_on_signals
 from tallystick_demo.console import Screen
 from tallystick_node.errors import NodeError
 
@@ -66,7 +66,7 @@ class Options:
 
 
 @contextmanager
-def playing(command: str, keep: Path | None, screen: Screen) -> Iterator[Path]:
+def demo_directory(command: str, keep: Path | None, screen: Screen) -> Iterator[Path]:
     """Provides the cluster directory for a demo run, and turns errors and signals into exit codes.
 
     The directory is `keep`, or else a temporary one that is removed afterwards.
@@ -75,7 +75,7 @@ def playing(command: str, keep: Path | None, screen: Screen) -> Iterator[Path]:
         typer.Exit: The demo was interrupted or failed. The reason is printed to stderr.
     """
     try:
-        with ended_by_signals(), _directory(keep) as directory:
+        with interrupt_on_signals(), _directory(keep) as directory:
             yield directory
     except KeyboardInterrupt:
         typer.echo(f"{command}: interrupted; the nodes are stopped", err=True)
@@ -87,7 +87,7 @@ def playing(command: str, keep: Path | None, screen: Screen) -> Iterator[Path]:
         screen.line(f"cluster kept in {keep}; restart it with `tallystick cluster up --dir {keep}`")
 
 
-def end(figures: dict[str, object], *, ok: bool, as_json: bool) -> None:
+def report_and_exit(figures: dict[str, object], *, ok: bool, as_json: bool) -> None:
     """Prints the results as JSON if requested, and exits with 1 if a check failed."""
     if as_json:
         typer.echo(json.dumps(figures))

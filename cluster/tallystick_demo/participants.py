@@ -127,14 +127,14 @@ async def populate(client: AsyncClient, plan: Plan, entropy: Entropy) -> Populat
     )
     await asyncio.gather(
         *(
-            _pay_in(client, population, party, consumer)
+            _deposit_funds(client, population, party, consumer)
             for party, consumer in zip(consumers, plan.consumers, strict=True)
         )
     )
     return population
 
 
-async def _pay_in(
+async def _deposit_funds(
     client: AsyncClient, population: Population, party: Party, consumer: Consumer
 ) -> None:
     issuer = population.issuer

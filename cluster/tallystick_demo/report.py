@@ -14,8 +14,8 @@ class Reporter(Screen):
 
     def figures(self, figures: Figures) -> None:
         """Prints the balances, statistics, check results and summary."""
-        self._balances(figures)
-        self._facts(figures)
+        self._print_balances(figures)
+        self._print_statistics(figures)
         self.line()
         for proof in figures.proofs:
             self.verdict(proof.text, ok=proof.ok)
@@ -27,7 +27,7 @@ class Reporter(Screen):
         )
         self.summary(summary)
 
-    def _balances(self, figures: Figures) -> None:
+    def _print_balances(self, figures: Figures) -> None:
         table = plain_table("provider", "requests", "tokens", "earned, USD")
         for provider in figures.providers:
             table.add_row(
@@ -57,7 +57,7 @@ class Reporter(Screen):
         )
         self.table(table)
 
-    def _facts(self, figures: Figures) -> None:
+    def _print_statistics(self, figures: Figures) -> None:
         refused = ", ".join(f"{code} {count:,}" for code, count in figures.refusals.items())
         latency = figures.latency_ms
         outage = figures.outage

@@ -11,7 +11,7 @@ from typing import Any
 from tallystick_cluster.random_transfers import quantiles
 from tallystick_demo.check_results import Check
 from tallystick_demo.leader_outage import Outage
-from tallystick_demo.log_checks import Evidence, prove
+from tallystick_demo.log_checks import Evidence, run_checks
 from tallystick_demo.request_settlement import Settlement
 
 
@@ -126,7 +126,7 @@ class Figures:
         }
 
 
-def figures_of(
+def compute_statistics(
     evidence: Evidence, settlement: Settlement, outage: Outage, silent_s: float
 ) -> Figures:
     """Computes a run's statistics and runs its checks.
@@ -180,5 +180,5 @@ def figures_of(
         ),
         providers=providers,
         consumers=consumers,
-        proofs=prove(evidence),
+        proofs=run_checks(evidence),
     )

@@ -127,10 +127,10 @@ def make_plan(
     consumers = draw.choices(range(len(weights)), [each.requests for each in weights], k=len(usage))
     providers = draw.choices(range(len(offers)), [each.share for each in offers], k=len(usage))
     jobs = tuple(map(Job, usage, consumers, providers))
-    return Plan(jobs, _endow(jobs, weights, offers, in_flight), offers)
+    return Plan(jobs, _compute_deposits(jobs, weights, offers, in_flight), offers)
 
 
-def _endow(
+def _compute_deposits(
     jobs: Sequence[Job], weights: Sequence[ClientWeight], offers: Sequence[Offer], in_flight: int
 ) -> tuple[Consumer, ...]:
     """Computes each consumer's deposits, deliberately underfunding every sixth consumer."""

@@ -20,7 +20,7 @@ from typing import Final
 
 from tallystick import AsyncClient, OutcomeUnknown, Receipt, Stored
 from tallystick_cluster.errors import DemoError
-from tallystick_demo.nodes import first_failure
+from tallystick_demo.nodes import raise_first_failure
 from tallystick_demo.participants import Population
 from tallystick_demo.request_plan import WORST_CASE_TOKENS, Job, Plan
 from tallystick_ledger.codes import Code
@@ -83,14 +83,14 @@ class Settler:
         """
         started_s = time.monotonic()
         jobs = iter(self.plan.jobs)
-        with first_failure():
+        with raise_first_failure():
             async with asyncio.TaskGroup() as group:
                 for _ in range(in_flight):
-                    group.create_task(self._work(jobs))
+                    group.create_task(self._settle_jobs(jobs))
         self.settlement.elapsed_s = time.monotonic() - started_s
         return self.settlement
 
-    async def _work(self, jobs: Iterator[Job]) -> None:
+    async def _settle_jobs(self, jobs: Iterator[Job]) -> None:
         for job in jobs:
             await self._settle(job)
             self._done += 1

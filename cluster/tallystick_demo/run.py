@@ -18,10 +18,16 @@ from tallystick.profile import KEYS_DIRECTORY
 from tallystick_cluster.interrupts import run_interruptible
 from tallystick_cluster.layout import ClusterLayout, create_cluster
 from tallystick_demo.data import load_usage, load_weights
-from tallystick_demo.leader_outage import Outage, kill_and_restart, longest_silence_s
+from tallystick_demo.leader_outage import Outage, kill_and_restart, longest_gap_s
 from tallystick_demo.log_checks import Evidence, ReportedState
 from tallystick_demo.log_replay import replay_nodes
-from tallystick_demo.nodes import agreed, first_failure, led, nodes_stopped, timed
+from tallystick_demo.nodes import (
+    nodes_stopped,
+    raise_first_failure,
+    running_cluster,
+    timed,
+    wait_for_agreement,
+)
 from tallystick_demo.options import Options
 from tallystick_demo.participants import (
     MONEY_EXPONENT,
@@ -32,7 +38,7 @@ from tallystick_demo.participants import (
     populate,
 )
 from tallystick_demo.report import Reporter
-from tallystick_demo.report_statistics import Figures, figures_of
+from tallystick_demo.report_statistics import Figures, compute_statistics
 from tallystick_demo.request_plan import Plan, make_plan
 from tallystick_demo.request_settlement import Settlement, Settler
 from tallystick_ledger.genesis import Genesis
@@ -46,7 +52,7 @@ RECEIPT_DEADLINE_S: Final = 60.0
 
 
 @dataclass(frozen=True, slots=True)
-class Observed:
+class Observations:
     """The data collected while the nodes were running."""
 
     population: Population
@@ -70,7 +76,7 @@ def run_demo(options: Options, reporter: Reporter) -> Figures:
         in_flight=options.in_flight,
         seed=options.seed,
     )
-    _introduce(plan, reporter)
+    _print_intro(plan, reporter)
     layout = create_cluster(options.directory, node_count=NODES, now_ns=time.time_ns())
     with nodes_stopped(layout, reporter):
         observed = run_interruptible(_observe(layout, plan, options, reporter))
@@ -87,26 +93,26 @@ def run_demo(options: Options, reporter: Reporter) -> Figures:
             genesis=Genesis.decode(layout.genesis),
             receipt=observed.receipt,
         )
-    silent_s = longest_silence_s(observed.settlement.acknowledged_at_s, observed.outage.killed_at_s)
-    return figures_of(evidence, observed.settlement, observed.outage, silent_s)
+    silent_s = longest_gap_s(observed.settlement.acknowledged_at_s, observed.outage.killed_at_s)
+    return compute_statistics(evidence, observed.settlement, observed.outage, silent_s)
 
 
 async def _observe(
     layout: ClusterLayout, plan: Plan, options: Options, reporter: Reporter
-) -> Observed:
+) -> Observations:
     """Starts the nodes, settles the requests and reads the resulting state.
 
     Blocking calls run in threads that the event loop joins when it is interrupted, so no node can
     start after the nodes have been stopped.
     """
-    async with led(layout, reporter) as client:
+    async with running_cluster(layout, reporter) as client:
         with timed(reporter, "principals, keys, units and accounts registered, deposits paid"):
             population = await populate(client, plan, os.urandom)
         if options.keep:
             write_names(layout, population)
         settlement, outage = await _settle(client, layout, plan, population, options, reporter)
         with timed(reporter, "all nodes reached the same sequence number"):
-            told = await agreed(layout)
+            told = await wait_for_agreement(layout)
         parties = (*population.consumers, *population.providers)
         # Only an account's owner may read its balance, so each party reads its own.
         rows = await asyncio.gather(
@@ -117,7 +123,7 @@ async def _observe(
         )
         receipt = await _last_receipt(client, population)
     balances = {row.account: row for two in rows for row in two if row is not None}
-    return Observed(population, settlement, outage, balances, told, receipt)
+    return Observations(population, settlement, outage, balances, told, receipt)
 
 
 async def _last_receipt(client: AsyncClient, population: Population) -> SignedReceipt | None:
@@ -154,14 +160,14 @@ async def _settle(
             return await kill_and_restart(layout, lambda text: reporter.line(f"  {text}"))
 
         settler = Settler(client, plan, population, on_done)
-        with first_failure():
+        with raise_first_failure():
             async with asyncio.TaskGroup() as group:
                 breaking = group.create_task(break_leader())
                 settling = group.create_task(settler.run(options.in_flight))
     return settling.result(), breaking.result()
 
 
-def _introduce(plan: Plan, reporter: Reporter) -> None:
+def _print_intro(plan: Plan, reporter: Reporter) -> None:
     usage = [job.usage for job in plan.jobs]
     context = sum(each.context_tokens for each in usage)
     generated = sum(each.generated_tokens for each in usage)

@@ -29,7 +29,7 @@ from tallystick.texts.address_book import AccountEntry, load_book
 from tallystick_cluster.dev import demo_gateway, directory
 from tallystick_cluster.dev.directory import CUSTOMER, UNIT, USD, DevMarket
 from tallystick_cluster.errors import ClusterError
-from tallystick_cluster.interrupts import ended_by_signals, run_interruptible
+from tallystick_cluster.interrupts import interrupt_on_signals, run_interruptible
 from tallystick_cluster.layout import CLUSTER_FILE, HOST
 from tallystick_demo.data import load_usage
 from tallystick_gateway import ApiKeys, Payer, Settings, issue_api_key
@@ -180,10 +180,12 @@ def main(where: Path, clock: Path) -> None:
         async with AsyncClient.from_profile(where, key=settings.file(settings.key)) as client:
             await _Traffic(place, client, clock).write(settings, behind_ns)
 
-    with ended_by_signals(), directory.running(where) as place:
-        place.note(has_sample_traffic=True)
+    with interrupt_on_signals(), directory.running_ledger(where) as place:
+        place.save_state(has_sample_traffic=True)
         servers, prices = demo_gateway.Servers(), demo_gateway.SAMPLE_PRICES
-        settings, _ = demo_gateway.settings_of(place, servers, prices, f"{HOST}:0", has_second=True)
+        settings, _ = demo_gateway.set_up_gateway(
+            place, servers, prices, f"{HOST}:0", has_second=True
+        )
         run_interruptible(write())
 
 

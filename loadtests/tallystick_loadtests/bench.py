@@ -42,9 +42,9 @@ from tallystick_loadtests.profiles import Profile
 from tallystick_loadtests.progress import Screen
 from tallystick_loadtests.rate_sweep import sweep, write_sweep
 from tallystick_loadtests.report import Report, print_report
-from tallystick_loadtests.run import better, run
+from tallystick_loadtests.run import is_better, run
 from tallystick_loadtests.session import Settings
-from tallystick_loadtests.work_directory import complaints, working_directory
+from tallystick_loadtests.work_directory import exit_on_error, working_directory
 
 app = typer.Typer(help="Benchmark a cluster on this machine.")
 
@@ -87,7 +87,7 @@ def bench(
     """
     console = Console(stderr=as_json or not sys.stdout.isatty())
     screen = Screen(console)
-    with complaints("tallystick bench"):
+    with exit_on_error("tallystick bench"):
         if beside and (rate is not None or as_sweep or phases):
             raise BenchError("--beside cannot be combined with --rate, --sweep or --phases")
         settings = Settings(nodes, profile or Profile.BULK, seconds, rate, phases)
@@ -110,7 +110,7 @@ def bench(
             elif as_sweep:
                 lost = _sweep(settings, chosen, out, screen, as_json=as_json)
             else:
-                report = _best(settings, chosen, best_of or 1, screen)
+                report = _best_of_runs(settings, chosen, best_of or 1, screen)
                 lost = report.lost
                 _show(report, print_report, as_json=as_json)
     if lost:
@@ -118,7 +118,7 @@ def bench(
         raise typer.Exit(1)
 
 
-def _best(settings: Settings, directory: Path, count: int, screen: Screen) -> Report:
+def _best_of_runs(settings: Settings, directory: Path, count: int, screen: Screen) -> Report:
     """Runs the benchmark `count` times and returns the best report. If a run loses data, returns
     that run's report immediately.
     """
@@ -128,13 +128,13 @@ def _best(settings: Settings, directory: Path, count: int, screen: Screen) -> Re
         place.mkdir(exist_ok=True)
         report = run(settings, place, screen)
         if count > 1:
-            screen.say(
+            screen.print_line(
                 f"run {number}: {report.transfers_per_s:,.0f} transfers/s, "
                 f"p50 {report.latency_ms['p50']} ms"
             )
         if report.lost:
             return report
-        if best is None or better(report, best):
+        if best is None or is_better(report, best):
             best = report
     if best is None:
         raise BenchError("the number of runs must be at least 1")

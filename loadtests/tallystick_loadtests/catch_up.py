@@ -63,19 +63,22 @@ def wait(
     better_s = clock_s()
     while True:
         states = ask()
-        goal = _goal(states, goal)
-        if goal is not None and all(_applied(state) >= goal.index for state in states):
+        goal = _target_index(states, goal)
+        if goal is not None and all(_applied_index(state) >= goal.index for state in states):
             return goal.index
-        progress = (sum(state.status is not None for state in states), min(map(_applied, states)))
+        progress = (
+            sum(state.status is not None for state in states),
+            min(map(_applied_index, states)),
+        )
         now_s = clock_s()
         if progress > best:
             best, better_s = progress, now_s
         elif now_s - better_s >= PATIENCE_S:
-            raise NotCaughtUpError(_complaint(states, goal))
+            raise NotCaughtUpError(_timeout_message(states, goal))
         sleep(POLL_S)
 
 
-def _goal(states: Sequence[NodeState], before: Goal | None) -> Goal | None:
+def _target_index(states: Sequence[NodeState], before: Goal | None) -> Goal | None:
     """Returns the index to reach, which changes only with the leader or term.
 
     Returns None while a node is unreachable or there is no leader.
@@ -91,12 +94,12 @@ def _goal(states: Sequence[NodeState], before: Goal | None) -> Goal | None:
     return Goal(leader.raft_id, leader.term, leader.last_index)
 
 
-def _applied(state: NodeState) -> int:
+def _applied_index(state: NodeState) -> int:
     """Returns a node's applied index, or -1 if it is unreachable."""
     return -1 if state.status is None else state.status.applied_index
 
 
-def _complaint(states: Sequence[NodeState], goal: Goal | None) -> str:
+def _timeout_message(states: Sequence[NodeState], goal: Goal | None) -> str:
     each = ", ".join(
         f"node {state.raft_id} "
         + (

@@ -201,7 +201,7 @@ async def spend(parties: Parties, work: Work, *, is_extended: bool) -> Outcome:
     return await Run(work, parties, sizing).spend(till, shop)
 
 
-async def campaign(directory: Path, seeds: int, streams: int, table: Table) -> bool:
+async def compare_strategies(directory: Path, seeds: int, streams: int, table: Table) -> bool:
     """Runs every hold sizing strategy for each seed, and returns whether all runs with p95-sized
     holds passed.
     """
@@ -251,7 +251,9 @@ def main(arguments: list[str] | None = None) -> int:
         working_directory("concurrency", given.directory) as directory,
         running_cluster(directory / "cluster", nodes=3) as layout,
     ):
-        is_good = run_interruptible(campaign(layout.directory, given.seeds, given.streams, table))
+        is_good = run_interruptible(
+            compare_strategies(layout.directory, given.seeds, given.streams, table)
+        )
     console = Console()
     console.print(table)
     others = Table("published by others", "overspent", "used", "source", title="Elsewhere")

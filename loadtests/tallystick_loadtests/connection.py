@@ -40,7 +40,7 @@ class Target:
         return aio.secure_channel(address, credentials, options=CHANNEL_OPTIONS)
 
 
-class Leader:
+class LeaderTracker:
     """Tracks which node a load driver currently believes to be the leader."""
 
     def __init__(self, target: Target) -> None:
@@ -52,7 +52,7 @@ class Leader:
     def address(self) -> str:
         return self._hint or self._endpoints[self._attempt % len(self._endpoints)]
 
-    def failed(self, hint: wire.LeaderHint | None = None) -> float:
+    def on_failure(self, hint: wire.LeaderHint | None = None) -> float:
         """Switches to the hinted or next node and returns the seconds to wait first.
 
         Call this when the current node is unreachable or is not the leader.

@@ -11,7 +11,7 @@ from pathlib import Path
 
 from tallystick_ledger.ids import EnvelopeId
 from tallystick_ledger.limits import BLOCK_HEADER_BYTES
-from tallystick_loadtests.response_counts import Outcome, headers, id_of
+from tallystick_loadtests.response_counts import Outcome, envelope_id, headers
 from tallystick_node.peers.identity import DATABASE_DIRECTORY
 from tallystick_node.storage.database import Database
 from tallystick_node.storage.log import STATE_KEY
@@ -64,7 +64,7 @@ def read_stored(node_directory: Path) -> Stored:
         for index in range(1, StateRow.decode(row or b"").last_index + 1):
             for header in headers(_payload(database, index)[BLOCK_HEADER_BYTES:]):
                 stored.digests.add(hashlib.sha256(header).digest())
-                stored.ids.add(id_of(header))
+                stored.ids.add(envelope_id(header))
     finally:
         database.close()
     return stored

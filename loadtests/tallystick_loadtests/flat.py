@@ -155,11 +155,11 @@ class Traffic:
         return made
 
     def _populate(self) -> None:
-        self.payer, self.payee = self._registered(3), self._registered(4)
+        self.payer, self.payee = self._register_principal(3), self._register_principal(4)
         self.channel_key = SigningKey(b"\x05" * 32)
         record = Unit("FLAT", 0, self.payer.principal)
         unit = UnitId(self._add(self.operator, record))
-        self.accounts = (self._account(self.payer, unit), self._account(self.payee, unit))
+        self.accounts = (self._open_account(self.payer, unit), self._open_account(self.payee, unit))
         possession = prove_possession(
             self.channel_key, self.genesis.ledger_id, self.payer.principal
         )
@@ -173,7 +173,7 @@ class Traffic:
         self._add(self.payer, own, Issue(unit, self.accounts[0], Amount(FUNDS)))
         self.apply()
 
-    def _registered(self, seed: int) -> Signer:
+    def _register_principal(self, seed: int) -> Signer:
         key, draft = SigningKey(bytes([seed]) * 32), self._draft(self.operator)
         principal = PrincipalId(draft.next_id())
         possession = prove_possession(key, self.genesis.ledger_id, principal)
@@ -181,7 +181,7 @@ class Traffic:
         self._drafts.append(draft)
         return Signer(key, principal)
 
-    def _account(self, owner: Signer, unit: UnitId) -> AccountId:
+    def _open_account(self, owner: Signer, unit: UnitId) -> AccountId:
         return AccountId(self._add(owner, Account(AccountOperation.OPEN, unit)))
 
     # -- a block ---------------------------------------------------------------------------------
@@ -210,12 +210,12 @@ class Traffic:
         channel = Channel(payer, payee, VOUCHERS, HOLD_NS, self.channel_key.public_key)
         channels = [ChannelId(draft.add_creating(channel)) for _ in range(CHANNELS)]
         self._drafts.append(draft)
-        self._collect(holds, channels)
+        self._queue_payee_records(holds, channels)
         self._dispute()
         self.apply()
         self._paid = [*self._paid, (first, self.now_ns)][-2:]
 
-    def _collect(self, holds: list[bytes], channels: list[ChannelId]) -> None:
+    def _queue_payee_records(self, holds: list[bytes], channels: list[ChannelId]) -> None:
         """Queues the payee's captures, vouchers, refunds and dispute responses."""
         nonces = self._random(16 * len(holds))
         source = CaptureSource.PROVIDER_REPORTED
@@ -326,7 +326,7 @@ def measure(records: int, days: int = DAYS) -> Flatness:
         traffic.now_ns += step_ns
         traffic.block()
         if traffic.records >= records * (len(parts) + 1) // PARTS:
-            parts.append(_part(traffic, process))
+            parts.append(_measure_interval(traffic, process))
     problems = traffic.kernel.verify_invariants()
     if problems:
         raise RecordFailedError(f"state invariant violated: {problems[0]}")
@@ -348,8 +348,8 @@ def is_flat(parts: list[Part]) -> bool:
     )
 
 
-def _part(traffic: Traffic, process: psutil.Process) -> Part:
-    rows, size = _rows(traffic.kernel.state_rows())
+def _measure_interval(traffic: Traffic, process: psutil.Process) -> Part:
+    rows, size = _row_counts(traffic.kernel.state_rows())
     return Part(
         traffic.records,
         round((traffic.now_ns - START_NS) / DAY_NS, 1),
@@ -360,7 +360,7 @@ def _part(traffic: Traffic, process: psutil.Process) -> Part:
     )
 
 
-def _rows(data: bytes) -> tuple[dict[str, int], int]:
+def _row_counts(data: bytes) -> tuple[dict[str, int], int]:
     """Returns the row count of each table in a state dump, and the dump's size."""
     counts = Counter(table for table, _ in split_rows(data))
     return {Table(table).name.lower(): count for table, count in sorted(counts.items())}, len(data)

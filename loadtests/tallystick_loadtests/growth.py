@@ -28,7 +28,7 @@ from rich.console import Console
 from rich.table import Table
 
 from tallystick import AsyncClient, MessageOutcome
-from tallystick_cluster.funded_principals import Plan, fresh_id, sealed
+from tallystick_cluster.funded_principals import Plan, fresh_id, sign_envelope
 from tallystick_cluster.interrupts import run_interruptible
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_ledger.encoding.bulk import transfers
@@ -43,7 +43,7 @@ from tallystick_loadtests.progress import Screen
 from tallystick_loadtests.resource_usage import Usage
 from tallystick_loadtests.session import running_cluster
 from tallystick_loadtests.setup import leader_first, populate
-from tallystick_loadtests.work_directory import complaints, working_directory
+from tallystick_loadtests.work_directory import exit_on_error, working_directory
 
 NODES: Final = 3
 # Accounts per principal, slightly below the default quota.
@@ -133,7 +133,7 @@ class Traffic:
     ) -> bytes:
         nonces = os.urandom(NONCE_BYTES * len(amounts))
         records = transfers(b"".join(debits), b"".join(credited), amounts, nonces)
-        return sealed(self._ledger_id, self._keys[number], fresh_id(), records)
+        return sign_envelope(self._ledger_id, self._keys[number], fresh_id(), records)
 
 
 class Load:
@@ -157,7 +157,7 @@ class Load:
             async with self._client.stream() as stream:
                 for message in messages:
                     answer = await stream.send(message)
-                    answer.add_done_callback(self._note)
+                    answer.add_done_callback(self._record_response)
                     update(self._done)
             update(self._done)
         took_s = time.perf_counter() - started_s
@@ -174,7 +174,7 @@ class Load:
             round(usage.disk_bytes / GIB, 2),
         )
 
-    def _note(self, answer: Future[MessageOutcome]) -> None:
+    def _record_response(self, answer: Future[MessageOutcome]) -> None:
         outcome, moment_s = answer.result(), time.perf_counter()
         self._refused |= not outcome.ok
         self._pause_s = max(self._pause_s, moment_s - self._answered_s)
@@ -215,7 +215,7 @@ def measure(directory: Path, accounts: int, count: int, screen: Screen) -> list[
     return parts
 
 
-def _show(parts: list[Part], console: Console) -> None:
+def _print_results(parts: list[Part], console: Console) -> None:
     table = Table("sent", box=None)
     for name in ("records", "per second", "longest pause ms", "memory MiB", "disk GiB"):
         table.add_column(name, justify="right")
@@ -252,13 +252,13 @@ def growth(
 ) -> None:
     """Measure throughput, memory and disk use of three nodes as their ledger grows."""
     console = Console(stderr=as_json or not sys.stdout.isatty())
-    with complaints("growth"), working_directory("growth", given) as directory:
+    with exit_on_error("growth"), working_directory("growth", given) as directory:
         parts = measure(directory, accounts, payments, Screen(console))
     if as_json:
         report = {"parts": [asdict(part) for part in parts], "git_commit": git_commit()}
         typer.echo(json.dumps(report))
     else:
-        _show(parts, Console())
+        _print_results(parts, Console())
 
 
 if __name__ == "__main__":

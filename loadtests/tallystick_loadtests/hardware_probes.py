@@ -43,7 +43,7 @@ class Machine:
     echo_calls_per_s: float
 
 
-def file_system_of(directory: Path) -> str:
+def file_system_type(directory: Path) -> str:
     path = directory.resolve()
     best, kind = "", "unknown"
     for line in Path("/proc/mounts").read_text().splitlines():
@@ -56,7 +56,7 @@ def file_system_of(directory: Path) -> str:
 
 def require_disk(directory: Path) -> None:
     """Raises `UnsuitableDiskError` if `directory` is on a memory file system."""
-    kind = file_system_of(directory)
+    kind = file_system_type(directory)
     if kind in MEMORY_FILE_SYSTEMS:
         raise UnsuitableDiskError(
             f"{directory} is on {kind}, where fsync has no effect; choose a real disk with --dir"
@@ -73,12 +73,12 @@ def probe(directory: Path, kernel: Kernel, message: bytes, now_ns: int) -> Machi
     return Machine(
         verify_per_s=round(_verify_per_s(kernel, message, now_ns), 1),
         fdatasync_per_s=round(_fdatasync_per_s(directory), 1),
-        sha256_mib_per_s=round(_per_s(lambda: hashlib.sha256(buffer).digest()), 1),
+        sha256_mib_per_s=round(_measure_rate(lambda: hashlib.sha256(buffer).digest()), 1),
         echo_calls_per_s=round(echo_calls_per_s(PROBE_S), 1),
     )
 
 
-def _per_s(work: Callable[[], object]) -> float:
+def _measure_rate(work: Callable[[], object]) -> float:
     count = 0
     started_s = time.perf_counter()
     while (elapsed_s := time.perf_counter() - started_s) < PROBE_S:
@@ -91,7 +91,7 @@ def _verify_per_s(kernel: Kernel, message: bytes, now_ns: int) -> float:
     def verify() -> int:
         return kernel.admit([message], now_ns).verify(SEED, 1)
 
-    return verify() * _per_s(verify)
+    return verify() * _measure_rate(verify)
 
 
 def _fdatasync_per_s(directory: Path) -> float:
@@ -103,7 +103,7 @@ def _fdatasync_per_s(directory: Path) -> float:
         os.fdatasync(descriptor)
 
     try:
-        return _per_s(append)
+        return _measure_rate(append)
     finally:
         os.close(descriptor)
         path.unlink()

@@ -28,7 +28,7 @@ from rich.console import Console
 from rich.table import Table
 
 from tallystick import AsyncClient, HistoryFilter, RecordPage, Signer, SigningKey
-from tallystick_cluster.funded_principals import Party, Population, fresh_id, sealed
+from tallystick_cluster.funded_principals import Party, Population, fresh_id, sign_envelope
 from tallystick_cluster.interrupts import run_interruptible
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.manage import kill_node, start_node
@@ -41,7 +41,7 @@ from tallystick_loadtests.hardware_probes import git_commit
 from tallystick_loadtests.progress import Screen
 from tallystick_loadtests.session import running_cluster
 from tallystick_loadtests.setup import leader_first, populate, submit_messages
-from tallystick_loadtests.work_directory import complaints, working_directory
+from tallystick_loadtests.work_directory import exit_on_error, working_directory
 from tallystick_node.peers.identity import DATABASE_DIRECTORY, NodeIdentity
 from tallystick_node.storage import Store
 
@@ -123,7 +123,7 @@ class Traffic:
                 os.urandom(NONCE_BYTES * MAX_RECORDS),
             )
             key = SigningKey(self.party.seed)
-            yield sealed(self.population.ledger_id, key, fresh_id(), records)
+            yield sign_envelope(self.population.ledger_id, key, fresh_id(), records)
             progress(min(self.busy, wanted))
 
     def _pair(self) -> tuple[int, int]:
@@ -165,7 +165,7 @@ class Reader:
         rare_count = min(PAGE, self._traffic.rare)
         async with self._client(leader_first(self._layout)) as client:
             half = self._traffic.busy // LARGE_PAGE // 2
-            middle = (await self._walk(client, most_pages=half))[1]
+            middle = (await self._read_all_pages(client, most_pages=half))[1]
             ask = partial(client.history.page, self._account, page_size=PAGE)
             large = partial(ask, page_size=LARGE_PAGE)
             questions = {
@@ -177,16 +177,16 @@ class Reader:
                 "by a kind it has once": (partial(ask, wanted=issued), 1),
             }
             return {
-                name: await _timed(name, question, expected)
+                name: await _time_query(name, question, expected)
                 for name, (question, expected) in questions.items()
             }
 
     async def walk(self, endpoints: Sequence[str], *, stale: bool = False) -> list[int]:
         """Reads the whole history and returns its sequence numbers, newest first."""
         async with self._client(endpoints) as client:
-            return (await self._walk(client, stale=stale))[0]
+            return (await self._read_all_pages(client, stale=stale))[0]
 
-    async def _walk(
+    async def _read_all_pages(
         self, client: AsyncClient, *, most_pages: int = sys.maxsize, stale: bool = False
     ) -> tuple[list[int], bytes]:
         numbers: list[int] = []
@@ -202,7 +202,9 @@ class Reader:
         return numbers, token
 
 
-async def _timed(name: str, ask: Callable[..., Awaitable[RecordPage]], expected: int) -> Timing:
+async def _time_query(
+    name: str, ask: Callable[..., Awaitable[RecordPage]], expected: int
+) -> Timing:
     """Times a query repeatedly, following page tokens until `expected` records arrive."""
     took_ms = []
     for _ in range(ROUNDS):
@@ -279,7 +281,7 @@ def _start_s(layout: ClusterLayout, *, emptied: bool) -> float:
     return time.perf_counter() - started_s
 
 
-def _show(figures: Figures, console: Console) -> None:
+def _print_results(figures: Figures, console: Console) -> None:
     table = Table("page", box=None)
     for name in ("records", "first ms", "median ms", "max ms"):
         table.add_column(name, justify="right")
@@ -317,12 +319,12 @@ def history(
 ) -> None:
     """Measure history queries on a busy account, using a new three-node cluster."""
     console = Console(stderr=as_json or not sys.stdout.isatty())
-    with complaints("history"), working_directory("history") as directory:
+    with exit_on_error("history"), working_directory("history") as directory:
         figures = measure(directory, records, Screen(console))
     if as_json:
         typer.echo(json.dumps(asdict(figures)))
     else:
-        _show(figures, Console())
+        _print_results(figures, Console())
     if not figures.rebuilt_equals_live:
         raise typer.Exit(1)
 

@@ -18,7 +18,7 @@ from array import array
 from functools import cache
 from typing import Final
 
-from tallystick_cluster.funded_principals import Offers, Population, fresh_id, sealed
+from tallystick_cluster.funded_principals import Offers, Population, fresh_id, sign_envelope
 from tallystick_demo.data import TRACE_ROWS, load_usage
 from tallystick_ledger.encoding.bulk import captures, reserves, vouchers
 from tallystick_ledger.ids import CardId, ChannelId, NameId
@@ -50,8 +50,8 @@ def voucher_messages(number: int, population: Population) -> list[bytes]:
     generator = random.Random(number)  # noqa: S311 - not a secret
     payees = population.payees
     payee = payees[number % len(payees)]
-    keys = [SigningKey(seed) for seed in _parts(payee.channel_seeds, SEED_BYTES)]
-    channels = [ChannelId(each) for each in _parts(payee.channels, ID_BYTES)]
+    keys = [SigningKey(seed) for seed in _split_chunks(payee.channel_seeds, SEED_BYTES)]
+    channels = [ChannelId(each) for each in _split_chunks(payee.channels, ID_BYTES)]
     turns = -(-MAX_RECORDS // len(channels))
     first = number // len(payees) * turns
     cumulatives = array(
@@ -66,11 +66,11 @@ def voucher_messages(number: int, population: Population) -> list[bytes]:
     signatures = [
         sign_voucher(keys[index % len(keys)], population.ledger_id, channel, cumulative, commitment)
         for index, (channel, cumulative, commitment) in enumerate(
-            zip(named, cumulatives, _parts(commitments, COMMITMENT_BYTES), strict=True)
+            zip(named, cumulatives, _split_chunks(commitments, COMMITMENT_BYTES), strict=True)
         )
     ]
     records = vouchers(b"".join(named), cumulatives, commitments, b"".join(signatures))
-    return [sealed(population.ledger_id, SigningKey(payee.seed), fresh_id(), records)]
+    return [sign_envelope(population.ledger_id, SigningKey(payee.seed), fresh_id(), records)]
 
 
 def hold_messages(seed: int, population: Population) -> list[bytes]:
@@ -114,7 +114,7 @@ def usage_messages(seed: int, population: Population) -> list[bytes]:
     payer = generator.choice(population.parties[:-PAYEES])
     place = generator.randrange(PAYEES)
     payee = population.parties[-PAYEES:][place]
-    card = CardId(_parts(offers.cards, ID_BYTES)[place])
+    card = CardId(_split_chunks(offers.cards, ID_BYTES)[place])
     records = b"".join(
         Meter(
             payer_account=generator.choice(payer.account_ids),
@@ -122,11 +122,11 @@ def usage_messages(seed: int, population: Population) -> list[bytes]:
             amount=INPUT_PRICE * tokens_in + OUTPUT_PRICE * tokens_out,
             card=card,
             model=NameId(offers.model),
-            usage=_used(offers, tokens_in, tokens_out),
+            usage=_build_usage(offers, tokens_in, tokens_out),
         ).encode(os.urandom(METER_RECORDS * NONCE_BYTES))
         for tokens_in, tokens_out in generator.choices(_trace(), k=MAX_RECORDS // METER_RECORDS)
     )
-    return [sealed(population.ledger_id, SigningKey(payer.seed), fresh_id(), records)]
+    return [sign_envelope(population.ledger_id, SigningKey(payer.seed), fresh_id(), records)]
 
 
 @cache
@@ -136,10 +136,10 @@ def _trace() -> tuple[tuple[int, int], ...]:
     return tuple((max(1, each.context_tokens), max(1, each.generated_tokens)) for each in usages)
 
 
-def _used(offers: Offers, tokens_in: int, tokens_out: int) -> ServedUsage:
+def _build_usage(offers: Offers, tokens_in: int, tokens_out: int) -> ServedUsage:
     lines = zip(offers.meters, (tokens_in, tokens_out), strict=True)
     return ServedUsage(lines=tuple(sorted((NameId(meter), count) for meter, count in lines)))
 
 
-def _parts(data: bytes, size: int) -> list[bytes]:
+def _split_chunks(data: bytes, size: int) -> list[bytes]:
     return [data[at : at + size] for at in range(0, len(data), size)]

@@ -5,7 +5,7 @@ from typing import Annotated
 
 import typer
 
-from tallystick_loadtests.baselines.baseline_interface import PeerName
+from tallystick_loadtests.baselines.baseline_interface import BaselineName
 from tallystick_loadtests.profiles import Profile
 
 _LOAD = "Load"
@@ -57,7 +57,7 @@ SweepOption = Annotated[
     ),
 ]
 BesideOption = Annotated[
-    list[PeerName] | None,
+    list[BaselineName] | None,
     typer.Option(
         help="Compare the ledger with an installed system: etcd or postgres. Can be repeated.",
         metavar="PEER",

@@ -15,7 +15,7 @@ class Screen:
     def __init__(self, console: Console) -> None:
         self._console = console
 
-    def say(self, text: str) -> None:
+    def print_line(self, text: str) -> None:
         self._console.print(f"[dim]{text}[/dim]", highlight=False)
 
     @contextmanager
@@ -23,7 +23,7 @@ class Screen:
         """Prints `name` and the elapsed time when the `with` block completes."""
         started_s = time.perf_counter()
         yield
-        self.say(f"{name}: {time.perf_counter() - started_s:.1f} s")
+        self.print_line(f"{name}: {time.perf_counter() - started_s:.1f} s")
 
     @contextmanager
     def progress(self, name: str, total: int) -> Iterator[Callable[[int], None]]:

@@ -38,7 +38,7 @@ def with_cards(plan: Plan, payees: int) -> Plan:
     naming = sellers[0].draft(population.ledger_id)
     model, first, second = (naming.add_creating(Name(kind, text)) for kind, text in _NAMES)
     made = [
-        _published(plan, seller, (NameId(model), NameId(first), NameId(second)), starts_ns)
+        _build_card(plan, seller, (NameId(model), NameId(first), NameId(second)), starts_ns)
         for seller in sellers
     ]
     offers = Offers(
@@ -51,7 +51,7 @@ def with_cards(plan: Plan, payees: int) -> Plan:
     return Plan(replace(population, offers=offers), groups, plan.unit)
 
 
-def _published(
+def _build_card(
     plan: Plan, seller: Party, names: tuple[NameId, NameId, NameId], starts_ns: TimestampNs
 ) -> tuple[CardId, bytes]:
     draft = seller.draft(plan.population.ledger_id)

@@ -64,12 +64,12 @@ def sweep(settings: Settings, directory: Path, screen: Screen) -> Sweep:
     with Session.open(directory, settings.nodes, settings.profile, screen) as session:
         machine = session.machine()
         closed = _point(session.step(settings.seconds), None)
-        screen.say(f"closed loop: {closed.transfers_per_s:,.0f} transfers/s")
+        screen.print_line(f"closed loop: {closed.transfers_per_s:,.0f} transfers/s")
         points = []
         for share in SHARES:
             offered_per_s = round(share * closed.transfers_per_s)
             point = _point(session.step(settings.seconds, offered_per_s), offered_per_s)
-            screen.say(
+            screen.print_line(
                 f"offered {offered_per_s:,}: {point.transfers_per_s:,.0f} transfers/s, "
                 f"p50 {point.latency_ms['p50']} ms, p99 {point.latency_ms['p99']} ms"
             )
@@ -81,7 +81,7 @@ def sweep(settings: Settings, directory: Path, screen: Screen) -> Sweep:
             settings.seconds,
             closed,
             tuple(points),
-            session.lost(),
+            session.count_lost(),
             machine,
             git_commit(),
         )

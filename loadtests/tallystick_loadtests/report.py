@@ -13,7 +13,7 @@ from tallystick_loadtests.profiles import SHAPES, Profile
 from tallystick_loadtests.resource_usage import growth
 from tallystick_loadtests.response_counts import Outcome
 from tallystick_loadtests.session import Session, Settings, Step
-from tallystick_loadtests.tokens_per_day import NATIONAL_TOKENS_PER_DAY, Tokens, tokens_of
+from tallystick_loadtests.tokens_per_day import NATIONAL_TOKENS_PER_DAY, Tokens, daily_tokens
 
 MAX_REFUSED_SHARE_PERCENT = 1
 
@@ -111,7 +111,7 @@ def make_report(settings: Settings, session: Session, step: Step, machine: Machi
         latency_ms=quantiles(outcome.latencies_ms),
         acknowledged=outcome.envelopes,
         refused=outcome.refused,
-        lost=session.lost(),
+        lost=session.count_lost(),
         signatures_verified=growth(after.signatures, before.signatures),
         fsyncs=growth(after.syncs, before.syncs),
         cpu_s=growth(after.cpu_s, before.cpu_s),
@@ -124,7 +124,7 @@ def make_report(settings: Settings, session: Session, step: Step, machine: Machi
         caught_up_s=round(caught_up_s, 3) if per_request else None,
         vouchers_per_s=round(by_all_per_s, 1) if is_vouchers else None,
         vouchers_verified=session.vouchers_verified if is_vouchers else None,
-        tokens_per_day=tokens_of(by_all_per_s / per_request) if per_request else None,
+        tokens_per_day=daily_tokens(by_all_per_s / per_request) if per_request else None,
         open_loop=open_loop,
         raw_latency_ms=None if step.raw is None else quantiles(step.raw.latencies_ms),
         phases=step.phases if settings.with_phases else None,
@@ -135,7 +135,7 @@ def print_report(report: Report, console: Console) -> None:
     table = Table(title=f"{report.profile}, {report.nodes} nodes", show_header=False)
     for name, value in report.as_json().items():
         if name != "phases":
-            table.add_row(name, _shown(value))
+            table.add_row(name, _format_value(value))
     console.print(table)
     if report.phases is not None:
         console.print(_phase_table(report.phases))
@@ -145,7 +145,7 @@ def print_report(report: Report, console: Console) -> None:
     console.print(
         f"{report.transfers_per_s:,.0f} transfers/s in {report.envelopes_per_s:,.0f} envelopes/s, "
         f"p50 {latency_ms['p50']} ms, p99 {latency_ms['p99']} ms, lost {report.lost}"
-        + _remark(report.open_loop),
+        + _open_loop_note(report.open_loop),
         highlight=False,
     )
 
@@ -158,16 +158,16 @@ def _tokens_line(tokens: Tokens) -> str:
     )
 
 
-def _remark(open_loop: OpenLoop | None) -> str:
+def _open_loop_note(open_loop: OpenLoop | None) -> str:
     if open_loop is None:
         return ""
     verb = "reached" if open_loop.reached else "NOT reached"
     return f"; the offered {open_loop.offered_per_s:,.0f} transfers/s were {verb}"
 
 
-def _shown(value: object) -> str:
+def _format_value(value: object) -> str:
     if isinstance(value, dict):
-        return "  ".join(f"{name} {_shown(each)}" for name, each in value.items())
+        return "  ".join(f"{name} {_format_value(each)}" for name, each in value.items())
     if isinstance(value, int | float) and not isinstance(value, bool):
         return f"{value:,}"
     return str(value)

@@ -120,5 +120,5 @@ def header_digests(envelopes: bytes) -> list[bytes]:
     return [hashlib.sha256(header).digest() for header in headers(envelopes)]
 
 
-def id_of(header: bytes) -> EnvelopeId:
+def envelope_id(header: bytes) -> EnvelopeId:
     return EnvelopeId(header[_ID])

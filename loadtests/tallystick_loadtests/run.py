@@ -22,7 +22,7 @@ def run(settings: Settings, directory: Path, screen: Screen) -> Report:
         return make_report(settings, session, step, machine)
 
 
-def better(report: Report, best: Report | None) -> bool:
+def is_better(report: Report, best: Report | None) -> bool:
     """Returns whether `report` beats `best`: on median latency for the `lone` profile, and on
     throughput for the others.
     """

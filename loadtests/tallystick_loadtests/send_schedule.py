@@ -23,7 +23,7 @@ CATCH_UP_FACTOR = 1.0
 
 
 @dataclass(frozen=True, slots=True)
-class Arrears:
+class Backlog:
     """How many messages of an open-loop run were due, late and never sent.
 
     Late means not yet sent when the period ended. The latencies of unsent ones are missing.
@@ -93,18 +93,18 @@ class Pacer:
             self._late += 1
         return position, self.started_s + due_s
 
-    def arrears(self) -> Arrears:
+    def arrears(self) -> Backlog:
         """Returns how far a finished open-loop run fell behind its schedule."""
         due = self._taken
         if self._interval_s is not None:
-            due = max(due, _due(self._seconds, self._interval_s))
+            due = max(due, _messages_due(self._seconds, self._interval_s))
             if self._limit is not None:
                 due = min(due, self._limit)
         unsent = due - self._taken
-        return Arrears(due, self._late + unsent, unsent)
+        return Backlog(due, self._late + unsent, unsent)
 
 
-def _due(seconds: float, interval_s: float) -> int:
+def _messages_due(seconds: float, interval_s: float) -> int:
     count = int(seconds / interval_s)
     while count * interval_s < seconds:
         count += 1

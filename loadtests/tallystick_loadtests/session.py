@@ -42,8 +42,8 @@ from tallystick_loadtests.progress import Screen
 from tallystick_loadtests.rate_card_setup import with_cards
 from tallystick_loadtests.resource_usage import Usage
 from tallystick_loadtests.response_counts import Outcome
-from tallystick_loadtests.send_schedule import Arrears, Pacer
-from tallystick_loadtests.setup import apply_plan, submit_plan, target_of
+from tallystick_loadtests.send_schedule import Backlog, Pacer
+from tallystick_loadtests.setup import apply_plan, cluster_target, submit_plan
 from tallystick_loadtests.signing import Signers
 
 # The node whose store is checked at the end. All stores are equal by then.
@@ -122,7 +122,7 @@ class Step:
     before: Usage
     after: Usage
     phases: dict[str, dict[str, dict[str, float]]]
-    arrears: Arrears | None
+    arrears: Backlog | None
     raw: Outcome | None
 
 
@@ -208,7 +208,7 @@ class Session:
             interval_s = SHAPES[self.profile].transfers_per_message / transfers_per_s
         messages = self._messages(seconds, interval_s)
         self._wait_for_prices()
-        target = target_of(self.layout)
+        target = cluster_target(self.layout)
         before, scraped = Usage.of(self.layout), phases.scrape(self.layout)
         pacer = Pacer(
             seconds=seconds / 2 if self.profile is Profile.LONE else seconds,
@@ -283,7 +283,7 @@ class Session:
                 self.vouchers_verified = phases.vouchers_verified(self.layout)
         stop_nodes(self.layout)
 
-    def lost(self) -> int:
+    def count_lost(self) -> int:
         """Returns the number of acknowledged envelopes missing from a stopped node's log."""
         with self.screen.phase("reading back"):
             stored = read_stored(self.layout.node_directory(READ_NODE))

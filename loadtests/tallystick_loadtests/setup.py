@@ -23,7 +23,7 @@ def leader_first(layout: ClusterLayout) -> list[str]:
     return leading + [address for address in layout.endpoints if address not in leading]
 
 
-def target_of(layout: ClusterLayout) -> Target:
+def cluster_target(layout: ClusterLayout) -> Target:
     return Target(tuple(leader_first(layout)), layout.ca_pem, layout.genesis)
 
 
@@ -41,7 +41,7 @@ def submit_plan(layout: ClusterLayout, plan: Plan) -> None:
     Raises:
         SetupFailedError: A record was rejected, or the cluster is unreachable.
     """
-    submit_messages(layout, (message for group in plan.groups for message in packed(group)))
+    submit_messages(layout, (message for group in plan.groups for message in pack_messages(group)))
 
 
 def submit_messages(layout: ClusterLayout, messages: Iterable[bytes]) -> None:
@@ -56,7 +56,7 @@ def submit_messages(layout: ClusterLayout, messages: Iterable[bytes]) -> None:
         raise SetupFailedError(f"benchmark setup failed: {error}") from error
 
 
-def packed(envelopes: Iterable[bytes]) -> Iterator[bytes]:
+def pack_messages(envelopes: Iterable[bytes]) -> Iterator[bytes]:
     """Concatenates envelopes into messages of at most 1 MiB."""
     message = bytearray()
     for envelope in envelopes:
@@ -69,7 +69,7 @@ def packed(envelopes: Iterable[bytes]) -> Iterator[bytes]:
 
 
 def apply_plan(kernel: Kernel, plan: Plan) -> None:
-    for message in (message for group in plan.groups for message in packed(group)):
+    for message in (message for group in plan.groups for message in pack_messages(group)):
         envelopes = len(header_digests(message))
         records = (len(message) - 256 * envelopes) // 128
         status = kernel.status()

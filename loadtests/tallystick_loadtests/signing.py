@@ -15,7 +15,7 @@ from multiprocessing import get_context
 from types import TracebackType
 from typing import Final, Self
 
-from tallystick_cluster.funded_principals import Population, fresh_id, sealed
+from tallystick_cluster.funded_principals import Population, fresh_id, sign_envelope
 from tallystick_cluster.interrupts import ENDING
 from tallystick_ledger.encoding.bulk import transfers
 from tallystick_ledger.limits import ID_BYTES, MAX_RECORDS, NONCE_BYTES
@@ -120,7 +120,7 @@ def bulk_messages(seed: int, population: Population) -> list[bytes]:
         array("Q", generator.choices(range(1, MAX_TRANSFER), k=MAX_RECORDS)),
         os.urandom(NONCE_BYTES * MAX_RECORDS),
     )
-    return [sealed(population.ledger_id, SigningKey(party.seed), fresh_id(), records)]
+    return [sign_envelope(population.ledger_id, SigningKey(party.seed), fresh_id(), records)]
 
 
 def packed_messages(seed: int, population: Population) -> list[bytes]:
@@ -146,5 +146,7 @@ def single_messages(seed: int, population: Population, count: int = SINGLES_PER_
             array("Q", [generator.randrange(1, MAX_TRANSFER)]),
             os.urandom(NONCE_BYTES),
         )
-        envelopes.append(sealed(population.ledger_id, keys[debit // each], fresh_id(), record))
+        envelopes.append(
+            sign_envelope(population.ledger_id, keys[debit // each], fresh_id(), record)
+        )
     return envelopes

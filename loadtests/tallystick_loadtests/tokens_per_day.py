@@ -34,7 +34,7 @@ def mean_request_tokens() -> float:
     return fmean(usage.tokens for usage in load_usage(TRACE_ROWS))
 
 
-def tokens_of(requests_per_s: float) -> Tokens:
+def daily_tokens(requests_per_s: float) -> Tokens:
     """Converts requests per second to tokens per day, using the mean request size in Azure's LLM
     trace.
     """

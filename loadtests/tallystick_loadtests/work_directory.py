@@ -9,12 +9,12 @@ from pathlib import Path
 import typer
 
 from tallystick_cluster.errors import ClusterError
-from tallystick_cluster.interrupts import ended_by_signals
+from tallystick_cluster.interrupts import interrupt_on_signals
 from tallystick_loadtests.errors import BenchError
 
 
 @contextmanager
-def complaints(command: str) -> Iterator[None]:
+def exit_on_error(command: str) -> Iterator[None]:
     """Prints a benchmark or cluster error to stderr and exits with 1."""
     try:
         yield
@@ -33,7 +33,7 @@ def working_directory(tool: str, given: Path | None = None) -> Iterator[Path]:
     Raises:
         KeyboardInterrupt: SIGTERM or SIGHUP was received, so that callers stop their nodes.
     """
-    with ended_by_signals():
+    with interrupt_on_signals():
         if given is not None:
             given.mkdir(parents=True, exist_ok=True)
             yield given

@@ -24,12 +24,12 @@ from tallystick_ledger.ids import LedgerId, PublicKey
 from tallystick_ledger.records.kinds import Scope
 from tallystick_ledger.state_rows import KeyRow, KeyStatus, Table
 from tallystick_node.applying.apply import Applier
-from tallystick_node.applying.replay import recover
+from tallystick_node.applying.replay import rebuild_state
 from tallystick_node.clients.audited_calls import AuditedCalls
 from tallystick_node.clients.authentication import Authenticator
 from tallystick_node.clients.certificates_service import CertificatesService
 from tallystick_node.clients.direct_connections import DirectConnections
-from tallystick_node.clients.grpc_server import client_server
+from tallystick_node.clients.grpc_server import create_client_server
 from tallystick_node.clients.health import Health, LastBackup
 from tallystick_node.clients.history_service import HistoryService
 from tallystick_node.clients.ledger_service import LedgerService
@@ -40,7 +40,7 @@ from tallystick_node.clients.membership_service import MembershipService
 from tallystick_node.clients.monitoring_service import MonitoringService
 from tallystick_node.clients.operator_service import OperatorService
 from tallystick_node.clients.proofs_service import ProofService
-from tallystick_node.clients.reflection import offer_reflection
+from tallystick_node.clients.reflection import enable_reflection
 from tallystick_node.clients.rows_service import RowService
 from tallystick_node.config import NodeConfig
 from tallystick_node.consensus.block_continuity import newest_rules
@@ -70,14 +70,14 @@ from tallystick_node.reading.history_pages import HistoryReads
 from tallystick_node.reading.membership_proofs import MembershipProofs
 from tallystick_node.reading.proofs import Proofs, check_signed_tree
 from tallystick_node.reading.reads import Reads
-from tallystick_node.reading.shared_threads import SharedThreads
+from tallystick_node.reading.shared_threads import FairThreadPool
 from tallystick_node.reading.state_digest import StateDigests, set_state
 from tallystick_node.storage import Store
 from tallystick_node.storage.database import Database
 from tallystick_node.storage.disk_monitor import DiskMonitor
-from tallystick_node.storage.disk_space import Fill
+from tallystick_node.storage.disk_space import UsageLevel
 from tallystick_node.storage.rules_version_guard import refuse_draft
-from tallystick_node.writing.daily_write_quota import LogBudget
+from tallystick_node.writing.daily_write_quota import DailyWriteQuota
 from tallystick_node.writing.duplicate_lookup import DuplicateLookup
 from tallystick_node.writing.membership_changes import MembershipChanger
 from tallystick_node.writing.pipeline import Pipeline
@@ -92,10 +92,12 @@ VERSION = importlib.metadata.version("tallystick")
 
 def _operator_view(kernel: Kernel) -> Operators:
     """Returns a live view of the ledger's active operators and their quorum."""
-    return Operators(partial(_active_operator_of, kernel), lambda: kernel.status().operator_quorum)
+    return Operators(
+        partial(_find_active_operator, kernel), lambda: kernel.status().operator_quorum
+    )
 
 
-def _active_operator_of(kernel: Kernel, key: PublicKey) -> bytes | None:
+def _find_active_operator(kernel: Kernel, key: PublicKey) -> bytes | None:
     """Returns the principal of an active operator key, or None for any other key."""
     row = kernel.row(Table.KEY, key)
     if row is None:
@@ -149,7 +151,7 @@ class Node:
             await on_open(self.store)
         self._refuse_draft_rules()
         self.kernel, applied, self.history = await loop.run_in_executor(
-            None, partial(recover, identity.genesis_bytes, self.store, machine=machine)
+            None, partial(rebuild_state, identity.genesis_bytes, self.store, machine=machine)
         )
         check_signed_tree(self.store)
         self.membership = self._recovered_membership()
@@ -174,9 +176,9 @@ class Node:
             connections=self._connections,
             operators=operators,
         )
-        self.disk = DiskMonitor(self.store, self.metrics, self.replica.hand_over, now_s)
+        self.disk = DiskMonitor(self.store, self.metrics, self.replica.transfer_leadership, now_s)
         self._make_readers(applied)
-        self.budget = LogBudget(self.kernel, self.config.work.daily_log_bytes, now_s)
+        self.budget = DailyWriteQuota(self.kernel, self.config.work.daily_log_bytes, now_s)
         self._make_pipeline()
         self.ticker = Ticker(
             pipeline=self.pipeline,
@@ -187,12 +189,12 @@ class Node:
             clock_ns=self._ledger_now_ns,
             entropy=machine.random,
             undecided_until_ns=lambda: max(
-                self.originals.undecided_until_ns, self.replica.links.given_up_ns
+                self.originals.undecided_until_ns, self.replica.links.excluded_by_restore_ns
             ),
         )
         self.applier = self._make_applier(applied)
         self.replica.listen(
-            committed=(self.pipeline.committed, self.applier.put),
+            committed=(self.pipeline.on_committed, self.applier.put),
             leading=(self.pipeline.leadership_changed, self.ticker.leadership_changed),
         )
         await self.replica.start()
@@ -200,13 +202,13 @@ class Node:
         jobs = {
             "pipeline": self.pipeline.run(),
             "ticker": self.ticker.run(),
-            "members": self._next_members().run(),
+            "members": self._make_member_changer().run(),
             "steps": self.steps.run(),
-            "authorities": self.offers.follow(lambda: self.steps.history),
+            "authorities": self.offers.watch_retired_cas(lambda: self.steps.history),
             "disk": self.disk.run(),
             "certificate": watch_certificate(identity),
         }
-        self._tasks = [loop.create_task(self._guard(*job)) for job in jobs.items()]
+        self._tasks = [loop.create_task(self._exit_on_failure(*job)) for job in jobs.items()]
         log.info("serving", address=self.config.listen_client, raft_id=self.config.raft_id)
 
     def _refuse_draft_rules(self) -> None:
@@ -225,10 +227,10 @@ class Node:
         if strangers and own in membership.known:
             log.warning("node.toml lists nodes that are not members", raft_ids=strangers)
         members = membership.members.values()
-        if differing := [each.raft_id for each in members if self.config.differs_from(each)]:
+        if differing := [each.raft_id for each in members if self.config.overrides_address(each)]:
             log.warning("node.toml and the ledger have different addresses", raft_ids=differing)
 
-    def _next_members(self) -> MembershipChanger:
+    def _make_member_changer(self) -> MembershipChanger:
         """Creates the component that proposes membership changes while leader."""
         return MembershipChanger(
             raft_id=self.config.raft_id,
@@ -275,12 +277,12 @@ class Node:
             clock_ns=self._ledger_now_ns,
             leader_hint=self.leader_hint,
             connections=self.connections,
-            gives_way=self.replica.fitness.gives_way_to_id,
+            gives_way=self.replica.fitness.yield_if_clock_slow,
             storage_full=lambda: self.disk.is_full,
             budget=self.budget,
             on_failure=self.replica.request_failed,
-            all_know_rules=lambda version: self.replica.fitness.all_know_rules(
-                version, self.lost_nodes.of(version)
+            all_know_rules=lambda version: self.replica.fitness.all_support_rules(
+                version, self.lost_nodes.for_version(version)
             ),
         )
 
@@ -291,7 +293,7 @@ class Node:
             store=self.store,
             source=self.replica,
             applied_index=applied_index,
-            on_wait=self._on_read_waits,
+            on_wait=self._on_read_blocked,
         )
         self.history_reads = HistoryReads(
             kernel=self.kernel,
@@ -299,7 +301,7 @@ class Node:
             history=self.history,
             monotonic_s=self._machine.monotonic_s,
         )
-        self.metrics.watch(
+        self.metrics.register_gauge(
             "history_unwritten_records",
             "Number of records whose postings are in memory but not yet in the on-disk history "
             "index",
@@ -325,10 +327,10 @@ class Node:
             reads=self.reads,
             proofs=self.proofs,
             membership=lambda: self.membership,
-            ask=self.replica.links.ask_note,
+            ask=self.replica.links.request_checkpoint,
         )
         self.offers = CertificateUpdates(self.identity)
-        self.lookups = SharedThreads(ENVELOPE_READERS, "envelopes")
+        self.lookups = FairThreadPool(ENVELOPE_READERS, "envelopes")
         self.originals = DuplicateLookup(
             kernel=self.kernel,
             store=self.store,
@@ -338,20 +340,20 @@ class Node:
         )
         self.trail = AuditLog(
             self.config.directory / TRAIL_FILE,
-            lambda: self.store.room.fill < Fill.OUT,
+            lambda: self.store.room.fill < UsageLevel.OUT,
             self._machine,
         )
 
     async def _serve(self) -> None:
         """Starts the client gRPC server, the direct TLS listener and the metrics server."""
-        self.server = client_server(self.connections, self.metrics.count_refusal)
+        self.server = create_client_server(self.connections, self.metrics.count_refusal)
         self.links = DirectConnections(self.identity, self.pipeline)
         self.authenticator = Authenticator(
             ledger_id=LedgerId(self.identity.ledger_id),
             kernel=self.kernel,
             log_time_ns=lambda: self.reads.log_time_ns,
             clock_ns=self._machine.clock_ns,
-            witness=AuditedCalls(self.kernel, self.trail.note, self.reads.principal_of),
+            witness=AuditedCalls(self.kernel, self.trail.append, self.reads.find_principal),
             on_failure=self.replica.request_failed,
         )
         common = (self.reads, self.authenticator, self.kernel)
@@ -398,21 +400,21 @@ class Node:
         health_pb2_grpc.add_HealthServicer_to_server(self.health, self.server)
         await self.health.start()
         if self.config.reflection:
-            offer_reflection(self.server)
+            enable_reflection(self.server)
         credentials = server_credentials(self.identity, require_client_auth=False)
         try:
             self.server.add_secure_port(self.config.listen_client, credentials)
         except RuntimeError as error:  # grpc has no specific exception for a failed bind
             raise AddressTakenError("listen_client", self.config.listen_client) from error
-        if self.config.links_address:
+        if self.config.direct_address:
             try:
-                self.links.open(self.config.links_address)
+                self.links.open(self.config.direct_address)
             except OSError as error:
-                raise AddressTakenError("listen_links", self.config.links_address) from error
+                raise AddressTakenError("listen_links", self.config.direct_address) from error
         await self.server.start()
         if self.config.listen_metrics is not None:
             serve_metrics(self.metrics, self.config.listen_metrics, self.health.check_from_thread)
-            self.health.keep_checking()
+            self.health.start_checks()
 
     async def stop(self) -> None:
         """Shuts down gracefully: finishes accepted requests, then writes a snapshot."""
@@ -421,7 +423,7 @@ class Node:
         log.info("stopping")
         self.health.stop()
         # Transfer leadership first: draining open calls is slow, and would stall all writes.
-        await self.replica.hand_over()
+        await self.replica.transfer_leadership()
         await announce_stop(self.health)
         await asyncio.gather(self.server.stop(STOP_GRACE_S), self.links.close())
         for task in self._tasks:
@@ -443,7 +445,7 @@ class Node:
         log.info("stopped")
 
     @staticmethod
-    async def _guard(name: str, work: object) -> None:
+    async def _exit_on_failure(name: str, work: object) -> None:
         """Awaits a background task and terminates the process if the task fails."""
         try:
             await work  # type: ignore[misc]
@@ -462,10 +464,10 @@ class Node:
     # The replica and the reads are built first, but call these only after `replica.start()`.
 
     async def _sign_checkpoint(self, size: int) -> bytes:
-        return await self.steps.signed(size)
+        return await self.steps.signed_checkpoint(size)
 
-    def _on_read_waits(self) -> None:
-        self.applier.hurry()
+    def _on_read_blocked(self) -> None:
+        self.applier.flush_batch()
 
     def _on_new_nodes(self, rows: bytes) -> None:
         """Passes a newly applied node table to the components that track membership."""
@@ -483,12 +485,12 @@ class Node:
     def _on_applied(self, index: int, term: int, applied: Applied | None) -> None:
         """Notifies the read path, the write pipeline and the replica that an entry was applied."""
         if applied is None:
-            self.reads.applied(index, 0, 0)
+            self.reads.on_applied(index, 0, 0)
         else:
             after = applied.first_sequence + applied.record_count
-            self.reads.applied(index, after, applied.timestamp_ns + applied.record_count)
-        self.pipeline.applied(index, term, applied)
-        self.replica.applied(index)
+            self.reads.on_applied(index, after, applied.timestamp_ns + applied.record_count)
+        self.pipeline.on_applied(index, term, applied)
+        self.replica.on_applied(index)
 
     # -- status ----------------------------------------------------------------------------------
 

@@ -26,7 +26,7 @@ from pydantic_settings import (
     SettingsError,
 )
 
-from tallystick_ledger.config.settings import PREFIX, complaint, misspelt_variable
+from tallystick_ledger.config.settings import PREFIX, format_validation_error, misspelt_variable
 from tallystick_ledger.config.text_files import decode_text
 from tallystick_ledger.config.toml_json_parsing import parse_toml
 from tallystick_ledger.errors import SavedTextError
@@ -138,7 +138,7 @@ class RaftSettings(_Section):
     lead_with_any_clock: bool = False
 
     @model_validator(mode="after")
-    def _elect_after_heartbeats(self) -> Self:
+    def _check_election_timeout(self) -> Self:
         if self.heartbeat_ticks >= self.election_ticks:
             raise ValueError(
                 f"must have heartbeat_ticks ({self.heartbeat_ticks}) below election_ticks "
@@ -223,7 +223,7 @@ class NodeConfig(BaseSettings):
     log: LogSettings = LogSettings()
 
     @property
-    def links_address(self) -> str:
+    def direct_address(self) -> str:
         """The listen address for clients' direct TLS connections, or "" if disabled."""
         if self.listen_links is not None:
             return self.listen_links
@@ -244,12 +244,14 @@ class NodeConfig(BaseSettings):
             raise ConfigError(misspelt)
         try:
             text = decode_text(path.read_bytes())
-            config = _reader(parse_toml(text))(directory=directory)  # type: ignore[call-arg]
+            config = _config_class_for_file(parse_toml(text))(directory=directory)  # type: ignore[call-arg]
         except OSError as error:
             raise ConfigError(f"failed to read {path}: {error.strerror}") from error
         except ValidationError as error:
             raise ConfigError(
-                complaint(cls, error.errors(), path=path, text=text, variables=os.environ)
+                format_validation_error(
+                    cls, error.errors(), path=path, text=text, variables=os.environ
+                )
             ) from error
         except (SavedTextError, SettingsError) as error:
             raise ConfigError(f"{path}: {error}") from error
@@ -280,7 +282,8 @@ class NodeConfig(BaseSettings):
                 f"ledger: {missing}"
             )
         return replace(
-            found, members={each: self._placed(found.members[each]) for each in found.members}
+            found,
+            members={each: self._fill_addresses(found.members[each]) for each in found.members},
         )
 
     def peer_addresses(self, member: Member) -> tuple[str, ...]:
@@ -306,13 +309,13 @@ class NodeConfig(BaseSettings):
         is_own = member.raft_id == self.raft_id
         return place.client if has_moved or is_own else member.client_address
 
-    def differs_from(self, member: Member) -> bool:
+    def overrides_address(self, member: Member) -> bool:
         """Returns whether the settings give a member another address than the ledger does."""
         place = self.nodes.get(member.raft_id)
         recorded = (member.client_address, member.peer_address)
         return place is not None and (place.client, place.peer) != recorded
 
-    def _placed(self, member: Member) -> Member:
+    def _fill_addresses(self, member: Member) -> Member:
         place = self.nodes.get(member.raft_id)
         if member.peer_address or place is None:
             return member
@@ -332,7 +335,7 @@ class NodeConfig(BaseSettings):
         return init_settings, env_settings, InitSettingsSource(settings_cls, cls._lines)
 
 
-def _reader(lines: dict[str, Any]) -> type[NodeConfig]:
+def _config_class_for_file(lines: dict[str, Any]) -> type[NodeConfig]:
     """Returns a `NodeConfig` subclass that uses `lines` as the file's settings."""
 
     class FileConfig(NodeConfig):

@@ -7,7 +7,7 @@ import os
 from pathlib import Path
 
 
-def private(path: str, flags: int) -> int:
+def owner_only_opener(path: str, flags: int) -> int:
     """An `opener` for `open` that creates files accessible only to their owner."""
     return os.open(path, flags, 0o600)
 
@@ -22,7 +22,7 @@ def replace_file(path: Path, content: bytes, *, is_private: bool = False) -> Non
     """
     unfinished = path.with_suffix(".new")
     unfinished.unlink(missing_ok=True)  # a leftover file would keep its permissions
-    with open(unfinished, "xb", opener=private if is_private else None) as file:
+    with open(unfinished, "xb", opener=owner_only_opener if is_private else None) as file:
         file.write(content)
         file.flush()
         os.fsync(file.fileno())

@@ -62,14 +62,14 @@ class Worker:
         self._put_count += 1
         self._queue.put((work, what))
 
-    def tell(self, hear: Callable[[*What], object], *what: *What) -> None:
+    def post_callback(self, hear: Callable[[*What], object], *what: *What) -> None:
         """Schedules a callback on the event loop from within a job.
 
         Callbacks run in order. If the job itself runs on the loop, they run right after it.
         """
         self._told.append((hear, what))
         if not self._is_on_loop:
-            self._loop.call_soon_threadsafe(self._hear)
+            self._loop.call_soon_threadsafe(self._run_callbacks)
 
     async def stop(self) -> None:
         """Finishes the queued jobs and stops the thread. Later jobs are never run."""
@@ -83,9 +83,9 @@ class Worker:
         except BaseException as error:  # noqa: BLE001 - includes Rust panics
             fatal(self._name, error)
         self._is_on_loop = False
-        self._hear()
+        self._run_callbacks()
 
-    def _hear(self) -> None:
+    def _run_callbacks(self) -> None:
         """Runs the pending callbacks in order. Nested calls do nothing.
 
         A callback may queue more jobs, whose callbacks run afterwards.

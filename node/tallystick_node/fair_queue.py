@@ -9,7 +9,7 @@ until its signature is verified, and only then to its *signer*. Both are schedul
   capacities are shared by *dynamic thresholds* (Choudhury and Hahne, 1998): a connection may use as
   much as remains free. One connection gets half, a hundred get about a hundredth each, and an equal
   share always stays free, so a new client's small message always fits. The same limit applies to
-  all connections of one host together (`host_of`), so opening more connections gains nothing.
+  all connections of one host together (`parse_host`), so opening more connections gains nothing.
 - A connection without a valid signature so far is *new*: its large messages are sampled first
   (writing/verify.py), and it shares no batch with *known* connections. After an invalid signature
   it is *suspect*: its messages are verified separately, so that they cannot make other clients'
@@ -83,7 +83,7 @@ class FairQueue(Generic[Item]):
         self._parties.move_to_end(party, last=False)
         self._credit[party] += size_bytes
 
-    def bytes_of(self, party: Hashable) -> int:
+    def queued_bytes(self, party: Hashable) -> int:
         return self._bytes_of.get(party, 0)
 
     def pop_fitting(self, room_bytes: int) -> tuple[Hashable, Item] | None:
@@ -120,7 +120,7 @@ class FairQueue(Generic[Item]):
         return items
 
 
-class Standing(Enum):
+class Reputation(Enum):
     """A connection's reputation, based on the signatures that it has sent."""
 
     NEW = auto()  # no valid signature yet
@@ -130,15 +130,15 @@ class Standing(Enum):
 
 
 @dataclass(slots=True)
-class _Record:
-    standing: Standing = Standing.NEW
+class _ReputationEntry:
+    standing: Reputation = Reputation.NEW
     strikes: int = 0
     bad_signatures: int = 0
     struck_s: float = 0.0
 
 
 @lru_cache(maxsize=MAX_TRACKED_CONNECTIONS)
-def host_of(connection: str) -> str:
+def parse_host(connection: str) -> str:
     """Returns the host of a gRPC peer name. IPv6 addresses are grouped by /64.
 
     A single host commonly controls a whole /64. Peer names look like `ipv4:192.0.2.1:5000` or
@@ -154,7 +154,7 @@ def host_of(connection: str) -> str:
     return f"ipv6:{host.exploded[:19]}"
 
 
-class Room:
+class SharedCapacity:
     """A capacity shared by connections and hosts, each of which may hold at most as much as is
     still free.
     """
@@ -171,12 +171,12 @@ class Room:
         """The connections that currently hold a share."""
         return self._of_connections.keys()
 
-    def take(self, connection: str, amount: int) -> bool:
+    def try_acquire(self, connection: str, amount: int) -> bool:
         """Reserves `amount` for a connection and returns whether it was within quota.
 
         The node's own requests have an empty connection name and always succeed.
         """
-        host, free = host_of(connection), self._size - self.taken
+        host, free = parse_host(connection), self._size - self.taken
         of_connection = self._of_connections.get(connection, 0) + amount
         of_host = self._of_hosts.get(host, 0) + amount
         if connection and (of_connection > min(self._most_of_one, free) or of_host > free):
@@ -186,12 +186,12 @@ class Room:
         self.taken += amount
         return True
 
-    def give_back(self, connection: str, amount: int) -> None:
-        """Releases an amount reserved by `take`."""
+    def release(self, connection: str, amount: int) -> None:
+        """Releases an amount reserved by `try_acquire`."""
         self.taken -= amount
         for shares, name in (
             (self._of_connections, connection),
-            (self._of_hosts, host_of(connection)),
+            (self._of_hosts, parse_host(connection)),
         ):
             shares[name] -= amount
             if not shares[name]:
@@ -208,9 +208,9 @@ class ConnectionTable:
     def __init__(self, clock_s: Callable[[], float] = time.monotonic) -> None:
         """Creates an empty table. `clock_s` must be monotonic."""
         self._clock_s = clock_s
-        self._records: OrderedDict[str, _Record] = OrderedDict()
-        self._bytes = Room(MAX_IN_FLIGHT_BYTES, MAX_CONNECTION_BYTES)
-        self._calls = Room(MAX_OPEN_CALLS, MAX_OPEN_CALLS)
+        self._records: OrderedDict[str, _ReputationEntry] = OrderedDict()
+        self._bytes = SharedCapacity(MAX_IN_FLIGHT_BYTES, MAX_CONNECTION_BYTES)
+        self._calls = SharedCapacity(MAX_OPEN_CALLS, MAX_OPEN_CALLS)
 
     def __len__(self) -> int:
         return len(self._records.keys() | self._bytes.connections | self._calls.connections)
@@ -230,42 +230,42 @@ class ConnectionTable:
 
         The node's own messages have an empty connection name and are always admitted.
         """
-        return self._bytes.take(connection, size_bytes + MESSAGE_OVERHEAD_BYTES)
+        return self._bytes.try_acquire(connection, size_bytes + MESSAGE_OVERHEAD_BYTES)
 
     def release(self, connection: str, size_bytes: int) -> None:
         """Releases the capacity that `admit` reserved for a message."""
-        self._bytes.give_back(connection, size_bytes + MESSAGE_OVERHEAD_BYTES)
+        self._bytes.release(connection, size_bytes + MESSAGE_OVERHEAD_BYTES)
 
-    def enter(self, connection: str) -> bool:
+    def begin_call(self, connection: str) -> bool:
         """Counts a new call and returns whether it is within the connection's quota."""
-        return self._calls.take(connection, 1)
+        return self._calls.try_acquire(connection, 1)
 
-    def leave(self, connection: str) -> None:
-        """Releases a call counted by `enter`."""
-        self._calls.give_back(connection, 1)
+    def end_call(self, connection: str) -> None:
+        """Releases a call counted by `begin_call`."""
+        self._calls.release(connection, 1)
 
     # -- reputation ------------------------------------------------------------------------------
 
-    def standing(self, connection: str) -> Standing:
+    def reputation(self, connection: str) -> Reputation:
         """Returns the connection's reputation. Old invalid signatures no longer count against
         it.
         """
         if not connection:
-            return Standing.KNOWN
+            return Reputation.KNOWN
         record = self._records.get(connection)
         if record is None:
-            return Standing.NEW
+            return Reputation.NEW
         if record.strikes and self._clock_s() - record.struck_s > STRIKES_FORGOTTEN_S:
             del self._records[connection]
-            return Standing.NEW
+            return Reputation.NEW
         return record.standing
 
-    def praise(self, connection: str) -> None:
+    def mark_trusted(self, connection: str) -> None:
         """Marks a new connection as known after it has sent valid signatures."""
         if connection and connection not in self._records:
-            self._record(connection).standing = Standing.KNOWN
+            self._record(connection).standing = Reputation.KNOWN
 
-    def strike(self, connection: str, bad_signatures: int, *, bar: bool = False) -> None:
+    def penalize(self, connection: str, bad_signatures: int, *, bar: bool = False) -> None:
         """Records invalid signatures from a connection, and blocks it if over the limit.
 
         `bar` blocks it immediately. `connection` must not be the node's own (empty) name.
@@ -275,16 +275,16 @@ class ConnectionTable:
         record.bad_signatures += bad_signatures
         record.struck_s = self._clock_s()
         bar |= record.strikes >= MAX_STRIKES or record.bad_signatures >= MAX_BAD_SIGNATURES
-        record.standing = Standing.BARRED if bar else Standing.SUSPECT
+        record.standing = Reputation.BARRED if bar else Reputation.SUSPECT
 
-    def is_barred(self, connection: str) -> bool:
+    def is_blocked(self, connection: str) -> bool:
         """Returns whether the connection is blocked for sending invalid signatures."""
-        return self.standing(connection) is Standing.BARRED
+        return self.reputation(connection) is Reputation.BARRED
 
-    def _record(self, connection: str) -> _Record:
+    def _record(self, connection: str) -> _ReputationEntry:
         record = self._records.get(connection)
         if record is None:
-            record = self._records[connection] = _Record()
+            record = self._records[connection] = _ReputationEntry()
             if len(self._records) > MAX_TRACKED_CONNECTIONS:
                 self._records.popitem(last=False)
         return record

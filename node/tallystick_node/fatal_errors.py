@@ -43,7 +43,7 @@ def fatal(part: str, error: BaseException | str, code: ExitCode = ExitCode.FATAL
     os._exit(code)
 
 
-def fatal_if_died(task: asyncio.Task[None]) -> None:
+def exit_if_task_failed(task: asyncio.Task[None]) -> None:
     """A done callback that terminates the process if the task raised an exception."""
     error = None if task.cancelled() else task.exception()
     if error is not None:

@@ -32,7 +32,7 @@ class Listener:
         """
         self._listening = listen(address)
         for each in self._listening:
-            self._watch(each)
+            self._start_accepting(each)
         port: int = self._listening[0].getsockname()[1]
         return port
 
@@ -42,7 +42,7 @@ class Listener:
             asyncio.get_running_loop().remove_reader(each)
             each.close()
 
-    def _watch(self, listening: socket.socket) -> None:
+    def _start_accepting(self, listening: socket.socket) -> None:
         if listening.fileno() >= 0:
             asyncio.get_running_loop().add_reader(listening, self._accept, listening)
 
@@ -56,7 +56,7 @@ class Listener:
             except OSError as error:  # for example, too many open files
                 _log.warning("temporarily unable to accept connections", why=str(error))
                 loop.remove_reader(listening)
-                loop.call_later(1, self._watch, listening)
+                loop.call_later(1, self._start_accepting, listening)
                 return
             connection.setblocking(False)
             self._take(connection, host)
@@ -73,12 +73,12 @@ def listen(address: str) -> list[socket.socket]:
     host, _, number = address.rpartition(":")
     host, port = host.strip("[]"), int(number)
     if host in _ANY_HOST and socket.has_dualstack_ipv6():
-        return [_server(("", port), socket.AF_INET6, dualstack_ipv6=True)]
+        return [_bind_socket(("", port), socket.AF_INET6, dualstack_ipv6=True)]
     found = socket.getaddrinfo(host or None, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
     listening, missing = [], OSError(errno.EADDRNOTAVAIL, "no such address")
     for family, where in dict.fromkeys((family, where) for family, _, _, _, where in found):
         try:
-            listening.append(_server((where[0], port, *where[2:]), family))
+            listening.append(_bind_socket((where[0], port, *where[2:]), family))
             port = listening[0].getsockname()[1]  # port 0 gets an ephemeral port
         except OSError as error:
             if error.errno not in (errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT):
@@ -89,7 +89,7 @@ def listen(address: str) -> list[socket.socket]:
     return listening
 
 
-def _server(
+def _bind_socket(
     where: tuple[str | int | bytes, ...], family: int, *, dualstack_ipv6: bool = False
 ) -> socket.socket:
     made = socket.create_server(

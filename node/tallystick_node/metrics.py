@@ -30,7 +30,7 @@ BUCKETS_S: Final = (
 )
 
 
-class Phase(Collector):
+class PhaseHistogram(Collector):
     """A lock-free latency histogram that only one thread at a time may update.
 
     The library's histogram costs two locks and five calls per observation, and a payment makes
@@ -57,8 +57,8 @@ class Phase(Collector):
         return [HistogramMetricFamily(self._name, self._text, buckets, self._sum_s)]
 
 
-class _SyncedGroups(Collector):
-    def __init__(self, syncs: Phase) -> None:
+class _SyncCountCollector(Collector):
+    def __init__(self, syncs: PhaseHistogram) -> None:
         self._syncs = syncs
 
     def collect(self) -> list[CounterMetricFamily]:
@@ -97,8 +97,8 @@ class WritePathMetrics:
     """
 
     def __init__(self, registry: CollectorRegistry) -> None:
-        def phase(name: str, text: str) -> Phase:
-            made = Phase(f"tallystick_{name}_seconds", text)
+        def phase(name: str, text: str) -> PhaseHistogram:
+            made = PhaseHistogram(f"tallystick_{name}_seconds", text)
             registry.register(made)
             return made
 
@@ -112,7 +112,7 @@ class WritePathMetrics:
             "persist", "Time to write one group of log entries, excluding the fsync"
         )
         self.sync = phase("sync", "Time to fsync one group of log entries")
-        registry.register(_SyncedGroups(self.sync))
+        registry.register(_SyncCountCollector(self.sync))
         self.replicate = phase("replicate", "Time from a block's proposal to its commit")
         self.apply = phase("apply", "Time to apply one block and write its derived rows")
         self.answer = phase(
@@ -209,7 +209,7 @@ class NodeMetrics:
     def count_refusal(self, code: grpc.StatusCode) -> None:
         self._refused[code.name].inc()
 
-    def watch(self, name: str, text: str, read: Callable[[], float]) -> None:
+    def register_gauge(self, name: str, text: str, read: Callable[[], float]) -> None:
         """Registers a gauge whose value is computed by `read` at each scrape."""
         Gauge(f"tallystick_{name}", text, registry=self.registry).set_function(read)
 

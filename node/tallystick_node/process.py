@@ -8,8 +8,13 @@ from pathlib import Path
 import structlog
 import uvloop
 
-from tallystick_node.admin.join import complete
-from tallystick_node.admin.key_rotation import Known, adopt, new_table, settle
+from tallystick_node.admin.join import complete_join
+from tallystick_node.admin.key_rotation import (
+    MembershipView,
+    activate_staged_keys,
+    finish_rotation,
+    rotated_node_table,
+)
 from tallystick_node.admin.scrubber import Scrubber
 from tallystick_node.app import Node
 from tallystick_node.config import NodeConfig
@@ -17,7 +22,7 @@ from tallystick_node.errors import RemovedError
 from tallystick_node.limits import FEW_CONNECTIONS, VITALS_INTERVAL_S
 from tallystick_node.logs import configure_logs
 from tallystick_node.peers.identity import NodeIdentity
-from tallystick_node.process_setup import client_connections, start_again
+from tallystick_node.process_setup import max_client_connections, reexec_process
 
 log = structlog.get_logger(__name__)
 
@@ -26,13 +31,13 @@ async def serve(directory: Path) -> bool:
     """Runs a node until SIGTERM or SIGINT, and returns whether to restart with new keys."""
     config = NodeConfig.load(directory)
     configure_logs(config.log, config.raft_id)
-    connections = client_connections()
+    connections = max_client_connections()
     if connections < FEW_CONNECTIONS:
         log.warning(
             "the open file limit is low, so few clients can connect", connections=connections
         )
-    complete(directory)
-    settle(directory)
+    complete_join(directory)
+    finish_rotation(directory)
     node = Node(config, NodeIdentity.load(directory, config.raft_id))
     loop = asyncio.get_running_loop()
     stop = asyncio.Event()
@@ -47,21 +52,25 @@ async def serve(directory: Path) -> bool:
             async with asyncio.timeout(VITALS_INTERVAL_S):
                 await stop.wait()
         has_left = node.replica.fitness.may_leave()
-        table = new_table(directory, _known(node))
+        table = rotated_node_table(directory, _membership_view(node))
     await scrubber.stop()
     await node.stop()
     if has_left:
         raise RemovedError(config.raft_id)
     if table:
-        adopt(directory, table)
+        activate_staged_keys(directory, table)
     return bool(table) and not stop.is_set()
 
 
-def _known(node: Node) -> Known:
-    is_proved = len(node.store.proved_steps) == len(node.store.steps)
+def _membership_view(node: Node) -> MembershipView:
+    is_proved = len(node.store.proved_changes) == len(node.store.steps)
     others = node.replica.fitness
-    return Known(
-        node.config.raft_id, node.membership, is_proved, others.is_unknown, others.is_refused
+    return MembershipView(
+        node.config.raft_id,
+        node.membership,
+        is_proved,
+        others.is_unknown_to_majority,
+        others.is_rejected_by_peer,
     )
 
 
@@ -74,4 +83,4 @@ def run_node(directory: Path) -> None:
         NodeError: The node's directory, settings or data prevent it from starting.
     """
     if uvloop.run(serve(directory)):
-        start_again()
+        reexec_process()

@@ -49,14 +49,14 @@ def restart_with_environment() -> None:
         os.execve(sys.executable, [sys.executable, *sys.orig_argv[1:]], environment)  # noqa: S606
 
 
-def start_again() -> None:
+def reexec_process() -> None:
     """Re-executes this process, with the same process id and command line."""
     os.execv(sys.executable, [sys.executable, *sys.orig_argv[1:]])  # noqa: S606
 
 
 def processor_count() -> int:
     """Returns the number of usable CPUs, given CPU affinity and cgroup quotas."""
-    quotas = [math.ceil(quota) for group in _control_groups() if (quota := _quota(group)) > 0]
+    quotas = [math.ceil(quota) for group in _control_groups() if (quota := _cpu_quota(group)) > 0]
     return min([len(os.sched_getaffinity(0)), *quotas])
 
 
@@ -81,7 +81,7 @@ def _control_groups() -> Iterator[Path]:
         yield from (root / each for each in (inner, *inner.parents))
 
 
-def _quota(group: Path) -> float:
+def _cpu_quota(group: Path) -> float:
     """Returns a cgroup's quota in CPUs, or at most 0 if it has none."""
     try:
         if (group / "cpu.max").exists():
@@ -106,7 +106,7 @@ def raise_file_limit() -> int:
     return wanted if soft == resource.RLIM_INFINITY else soft
 
 
-def client_connections() -> int:
+def max_client_connections() -> int:
     """Returns how many client connections the open file limit allows.
 
     Raises:
@@ -122,5 +122,5 @@ def client_connections() -> int:
     return min(MAX_CONNECTIONS, files - own)
 
 
-def client_links() -> int:
-    return min(MAX_CLIENT_LINKS, client_connections() // 4)
+def max_direct_connections() -> int:
+    return min(MAX_CLIENT_LINKS, max_client_connections() // 4)

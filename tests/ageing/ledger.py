@@ -20,7 +20,7 @@ from tallystick.cli import app
 from tallystick.profile import FILE_NAME, write_profile
 from tallystick.texts.address_book import AccountEntry, load_book
 from tallystick_cluster import manage
-from tallystick_cluster.genesis_parameters import Terms
+from tallystick_cluster.genesis_parameters import GenesisParameters
 from tallystick_cluster.layout import ClusterLayout, create_cluster
 from tallystick_cluster.node_status import DIRECT
 from tallystick_ledger.signing import read_token
@@ -37,7 +37,7 @@ _NODE_SETTINGS = {
 }
 
 
-class _FewKeys(Terms):
+class _FewKeys(GenesisParameters):
     """With this quota, a key is pruned after 4 rotations instead of 250."""
 
     def genesis(self, *arguments):

@@ -23,7 +23,7 @@ from tests.ageing.replay import Replay
 from tests.ageing.reports import Reports
 from tests.ageing.traffic import Traffic
 
-from tallystick_cluster.interrupts import ended_by_signals
+from tallystick_cluster.interrupts import interrupt_on_signals
 from tallystick_cluster.pki import NODE_LIFETIME
 
 _MONTHS = 36
@@ -106,7 +106,7 @@ class Run:
 
 def main(seed: int, burst_count: int) -> int:
     started_s = time.monotonic()
-    with ended_by_signals(), ExitStack() as stack:
+    with interrupt_on_signals(), ExitStack() as stack:
         run = Run(stack, seed, burst_count)
         try:
             run.age()

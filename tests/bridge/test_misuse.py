@@ -185,8 +185,8 @@ async def test_a_payment_in_doubt_is_not_stuck_behind_one_that_does_not_fit(scen
     carrier = PaymentWorker(status.route, RouteMetrics(Metrics(), "route"))
     named = Destination.of(scene.north.client.ledger_id, scene.payee.account, 700)
     older, in_doubt = (_Payment(os.urandom(16), True, 0, destination=named) for _ in range(2))
-    assert carrier._within_risk([in_doubt]) == [in_doubt]
-    assert carrier._within_risk([older, in_doubt]) == [in_doubt]
+    assert carrier._within_in_flight_limit([in_doubt]) == [in_doubt]
+    assert carrier._within_in_flight_limit([older, in_doubt]) == [in_doubt]
 
 
 async def test_refunds_that_cannot_go_back_cost_one_attempt_for_each_payment(scene, monkeypatch):

@@ -4,7 +4,7 @@ import pytest
 from tests.bridge.conftest import get
 
 from tallystick import ConfigurationError, Scope
-from tallystick.texts.settings_files import checked
+from tallystick.texts.settings_files import validate_settings
 from tallystick_bridge import Relayer, Settings
 from tallystick_bridge.settings import RouteSettings
 
@@ -22,11 +22,11 @@ def test_the_old_names_of_amounts_still_work():
     accounts = {"from": "a@south", "to": "b@north", "spare": "c"}
     new = {"max_amount": "9 CNY", "min_amount": "1 CNY", "max_in_flight": "90 CNY"}
     old = {"most": "9 CNY", "least": "1 CNY", "most_under_way": "90 CNY"}
-    route = checked(RouteSettings, accounts | old, "bridge.toml")
-    assert route == checked(RouteSettings, accounts | new, "bridge.toml")
+    route = validate_settings(RouteSettings, accounts | old, "bridge.toml")
+    assert route == validate_settings(RouteSettings, accounts | new, "bridge.toml")
     assert {name: getattr(route, name) for name in old | new} == old | new
     with pytest.raises(ConfigurationError, match="most"):
-        checked(RouteSettings, accounts | new | {"most": "8 CNY"}, "bridge.toml")
+        validate_settings(RouteSettings, accounts | new | {"most": "8 CNY"}, "bridge.toml")
 
 
 async def test_each_wrong_line_of_a_route_is_named(scene):

@@ -31,7 +31,7 @@ from tallystick import (
 from tallystick.texts.address_book import UnitEntry, load_book
 from tallystick_bridge import Settings
 from tallystick_cluster.commands.cluster import make_cluster
-from tallystick_cluster.genesis_parameters import Terms
+from tallystick_cluster.genesis_parameters import GenesisParameters
 from tallystick_cluster.layout import ClusterLayout
 
 MONEY = 10**10  # per account, in hundredths
@@ -40,7 +40,9 @@ _NUMBERS = count(1)
 
 
 def make_ledger(home: Path, name: str, nodes: int, **terms: Any) -> ClusterLayout:
-    return make_cluster(home / name, nodes, Terms(f"{name}.example", rules_version=3, **terms))
+    return make_cluster(
+        home / name, nodes, GenesisParameters(f"{name}.example", rules_version=3, **terms)
+    )
 
 
 @dataclass

@@ -86,10 +86,10 @@ class RawClient:
                 await self._look_elsewhere(node, answer.leader)
                 continue
             if code not in (Code.OK, Code.DUPLICATE):
-                self._witness.refuse(envelope, Code(code))
+                self._witness.record_rejection(envelope, Code(code))
                 return False
             results = answer.results if any(answer.results) else b""
-            self._witness.tell(
+            self._witness.record(
                 envelope, Acknowledgement(first_sequence, timestamp_ns, results), sent_after
             )
             return True
@@ -142,9 +142,9 @@ class SdkClient:
         try:
             receipt = await self._client.submit(envelope, signer=signer, deadline_s=SDK_DEADLINE_S)
         except Refused as refusal:
-            self._witness.refuse(envelope, Code[refusal.code])
+            self._witness.record_rejection(envelope, Code[refusal.code])
             return False
-        self._witness.tell(envelope, _told(receipt), sent_after)
+        self._witness.record(envelope, _told(receipt), sent_after)
         self._receipts.append((envelope, receipt))
         return True
 

@@ -11,9 +11,9 @@ from typer.testing import CliRunner
 from tallystick.cli import app
 from tallystick_cluster.layout import AUTHORITY_DIRECTORY, ClusterLayout, free_addresses
 from tallystick_cluster.manage import kill_node, wait_ready
-from tallystick_demo.node_store_checks import Holding, read_holdings
+from tallystick_demo.node_store_checks import StoreContents, read_holdings
 from tallystick_ledger import rules
-from tallystick_node.admin.key_backup import keep_of
+from tallystick_node.admin.key_backup import key_backup_path
 
 ACTIONS: Final = (
     *("join", "remove", "recover", "rekey", "move"),
@@ -144,7 +144,7 @@ class Operator:
 
     # -- checks ------------------------------------------------------------------------------------
 
-    def restore_elsewhere(self) -> Holding:
+    def restore_elsewhere(self) -> StoreContents:
         """Makes a new backup, builds all nodes from it and the saved keys, and replays one."""
         shutil.rmtree(self._scratch, ignore_errors=True)
         backup, layout = self._scratch / "backup", self.layout
@@ -169,7 +169,7 @@ class Operator:
         return node
 
     def _save_keys(self, node: Path) -> None:
-        shutil.copytree(keep_of(node), self._saved / node.name, dirs_exist_ok=True)
+        shutil.copytree(key_backup_path(node), self._saved / node.name, dirs_exist_ok=True)
 
     def _nodes(self) -> list[Path]:
         layout = self.layout

@@ -83,7 +83,7 @@ class FakeHistory:
                     yield pb.WatchResponse(records=row, effects=effects, conts=told)
 
     def _may_read(self, caller: Caller, account: bytes) -> bool:
-        return access.Sight(self._ledger.rows, caller.reader()).has_account(account)
+        return access.ReaderView(self._ledger.rows, caller.reader()).has_account(account)
 
     def _history(self, account: bytes) -> Iterator[tuple[bytes, bytes, bytes]]:
         """Returns each record with its CONTs and its effects on the account, oldest first."""

@@ -497,7 +497,7 @@ class FakeNode:
             version="0.2.0",
             rules_version=state.rules.version,
             newest_rules_version=max(self.newest_rules, state.rules.version),
-            reference_window_ns=state.remembering().window_ns,
+            reference_window_ns=state.reference_retention().window_ns,
         )
 
 

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, TypeVar
 from tallystick_ledger.encoding.envelope import Envelope
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.records import Upgrade, decode
-from tallystick_ledger.spec.proposals import operators, quorum_of
+from tallystick_ledger.spec.proposals import operator_quorum, operators
 from tallystick_proto.v1 import ledger_pb2 as pb
 
 if TYPE_CHECKING:
@@ -35,7 +35,7 @@ def orders_of(ledger: "FakeLedger") -> pb.GetOrdersResponse:
     """Returns all proposals, oldest first."""
     state = ledger.state
     answer = pb.GetOrdersResponse(
-        next_sequence=state.next_sequence_number, operator_quorum=quorum_of(state)
+        next_sequence=state.next_sequence_number, operator_quorum=operator_quorum(state)
     )
     present = operators(state)
     for row in sorted(state.orders, key=lambda each: each.proposed_at):

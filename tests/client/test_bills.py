@@ -8,7 +8,7 @@ import pytest
 from tests.client.test_cli import Run, cluster, market, run
 
 from tallystick import CaptureSource, Client, parse_usage
-from tallystick.cli.support.cited_records import record_of
+from tallystick.cli.support.cited_records import find_record
 from tallystick.cli.support.model_name_cache import FILE_NAME, cached_usage, look_up_usage
 from tallystick.cli.support.options import session
 from tallystick.errors import InvalidArgument
@@ -146,7 +146,9 @@ def test_buyer_and_seller_see_the_same_bill(run: Run) -> None:
 
 
 def test_a_charge_is_explained_after_its_hold_is_forgotten(run: Run, charged: str, monkeypatch):
-    monkeypatch.setattr("tallystick.cli.support.charge_descriptions.Bills.learn", lambda *_: None)
+    monkeypatch.setattr(
+        "tallystick.cli.support.charge_descriptions.Bills.load_terms", lambda *_: None
+    )
     for key in ("alice", "bob"):
         assert f"for {TOLD}" in run("show", charged, "-k", key).out
     assert run("show", charged, "-k", "alice", "--json").json["description"] == TOLD
@@ -155,7 +157,7 @@ def test_a_charge_is_explained_after_its_hold_is_forgotten(run: Run, charged: st
 def test_the_usage_of_a_receipt_has_names_offline_once_they_are_cached(estimated: str) -> None:
     with session(None, Path("alice")) as opened:
         account = opened.book.account("till")
-        entry = record_of(opened, account, int(estimated))
+        entry = find_record(opened, account, int(estimated))
         # The fake node signs no checkpoints, so this stands in for a signed receipt.
         receipt = SimpleNamespace(
             record=entry.data + entry.conts,

@@ -24,7 +24,7 @@ from tallystick.cli.support.address_book import FILE_NAME
 from tallystick.cli.support.output import CommandFailed
 from tallystick.errors import ConfigurationError
 from tallystick.keys.keyfile import read_key_file
-from tallystick_admin.commands.audit import read_signed, roots_of
+from tallystick_admin.commands.audit import read_signed, signed_roots
 from tallystick_ledger.governance.members_file import History
 from tallystick_ledger.ids import AccountId, Amount, ClaimId, TimestampNs
 from tallystick_ledger.state_rows import ClaimRow, ClaimStatus
@@ -556,9 +556,9 @@ def test_an_audit_is_told_of_two_signed_logs(tmp_path: Path) -> None:
     for file, root in zip(files, (b"\x01", b"\x01", b"\x02"), strict=True):
         file.write_text(note((5, root * 32)).encode())
     history = History.from_genesis(GENESIS)
-    assert roots_of(read_signed(files[:2], history)) == {5: b"\x01" * 32}
+    assert signed_roots(read_signed(files[:2], history)) == {5: b"\x01" * 32}
     with pytest.raises(CommandFailed, match="nodes have signed two conflicting logs"):
-        roots_of(read_signed(files, history))
+        signed_roots(read_signed(files, history))
 
 
 def test_keys_and_genesis_from_scratch(run: Run) -> None:

@@ -269,7 +269,7 @@ async def test_an_error_names_the_proxy_that_stood_between(
 
 async def _refused(node: Node, timeout_s: float, *, patient: bool = False) -> None:
     del timeout_s, patient
-    raise node._not_connected("does not accept connections")
+    raise node._not_connected_error("does not accept connections")
 
 
 class Server:

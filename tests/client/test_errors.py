@@ -11,7 +11,7 @@ from tallystick.building.envelopes import Stored
 from tallystick.errors.refusals import record_refused, refused
 from tallystick.prices.errors import LineReason
 from tallystick.results import Receipt
-from tallystick.transport.unconfirmed_refusals import unsettled
+from tallystick.transport.unconfirmed_refusals import as_outcome_unknown
 from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import EnvelopeId, PrincipalId, SequenceNumber, TimestampNs
 
@@ -36,7 +36,7 @@ def test_errors_are_named_by_where_programs_import_them_from() -> None:
         errors.LedgerRestored("one", "other", last_sequence=7, lost=3, decisions="text"),
         errors.OutcomeUnknown(b"bytes", ID, WHOSE, AT),
         refused(Code.TOO_LATE, ID),
-        unsettled(refused(Code.OVERLOADED, ID), Stored(b"bytes", ID, WHOSE, AT, 1)),
+        as_outcome_unknown(refused(Code.OVERLOADED, ID), Stored(b"bytes", ID, WHOSE, AT, 1)),
         record_refused(Code.INSUFFICIENT_FUNDS, 1, 0, RECEIPT),
         record_refused(Code.LIMIT_EXCEEDED, 1, 0o14, RECEIPT),
         tallystick.LineRefused(LineReason.WINDOW, "The line"),

@@ -9,7 +9,7 @@ from tests.differential.book import Book
 from tests.differential.builders import raw
 from tests.differential.engines import KernelEngine
 
-from tallystick_cluster.genesis_parameters import DAY_NS, Terms
+from tallystick_cluster.genesis_parameters import DAY_NS, GenesisParameters
 from tallystick_cluster.layout import create_cluster
 from tallystick_ledger.codes import Code
 from tallystick_ledger.genesis import Genesis
@@ -84,4 +84,4 @@ def test_terms_without_a_choice_have_the_newest_rules(tmp_path: Path) -> None:
     layout = create_cluster(tmp_path, node_count=1, now_ns=time.time_ns(), origin="example.org/y")
     genesis = Genesis.decode(layout.genesis)
     assert (genesis.rules_version, genesis.origin) == (3, "example.org/y")
-    assert (Terms().operator_quorum, genesis.operator_quorum) == (1, 1)
+    assert (GenesisParameters().operator_quorum, genesis.operator_quorum) == (1, 1)

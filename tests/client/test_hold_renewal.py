@@ -32,7 +32,7 @@ async def pass_time(market: Market, hold: Hold, seconds: float) -> None:
     """Advances time and fires the hold's timer."""
     market.cluster.clock.advance_s(seconds)
     hold._upkeep.stop()
-    hold._upkeep.look()
+    hold._upkeep.renew_if_due()
     if tasks := market.client._connection.finisher._tasks:
         await asyncio.wait(tasks)
 

@@ -153,7 +153,7 @@ def test_agents_are_here_and_payees_elsewhere(home: Path) -> None:
     assert "0 payees on other ledgers, 1 agent." in tallystick("introduce", "-p", home)
     (home / "introductions/shop.json").write_text("{}")
     with pytest.raises(ConfigurationError, match=r"shop\.json is corrupt"):
-        RemoteAddressBook(home).agents()
+        RemoteAddressBook(home).relayers()
 
 
 def test_a_ledger_is_known_with_its_nodes(story: Story, home: Path) -> None:

@@ -12,7 +12,7 @@ from tallystick import PastCaptures, Receipt, RollingP95, Stored, errors
 from tallystick.building.envelopes import Sendable
 from tallystick.resources import cards
 from tallystick.results import OUTCOME
-from tallystick.transport.submit_outcomes import Waiting, interpret
+from tallystick.transport.submit_outcomes import PendingEnvelope, apply_response
 from tallystick.transport.submitter import Submitter
 from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import CardId
@@ -109,11 +109,11 @@ async def test_who_has_written_enough_for_today_hears_when_to_come_back(market: 
     loop = asyncio.get_running_loop()
     stored = market.client.draft()
     stored.add_encoded(bytes(128))
-    waiting = Waiting(stored.seal(), loop.create_future(), loop.time() + 60, is_lone=True)
+    waiting = PendingEnvelope(stored.seal(), loop.create_future(), loop.time() + 60, is_lone=True)
     refused = OUTCOME.pack(Code.OVERLOADED, 0, 0, 0, 0)
-    interpret([waiting], SubmitResponse(refused, retry_after_ms=50))
+    apply_response([waiting], SubmitResponse(refused, retry_after_ms=50))
     assert not waiting.future.done()
-    interpret([waiting], SubmitResponse(refused, retry_after_ms=7_200_000))
+    apply_response([waiting], SubmitResponse(refused, retry_after_ms=7_200_000))
     error = waiting.future.exception()
     assert isinstance(error, errors.Overloaded)
     assert error.retry_after_s == 7_200

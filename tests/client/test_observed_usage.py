@@ -324,10 +324,10 @@ def test_a_new_event_loop_owes_nothing_of_the_last() -> None:
     finisher = BackgroundTasks()
 
     async def stay() -> None:
-        finisher.begin(asyncio.sleep(0))
+        finisher.spawn(asyncio.sleep(0))
 
     asyncio.run(stay())
-    finisher.forget()
+    finisher.clear()
     asyncio.run(finisher.close(0))
 
 

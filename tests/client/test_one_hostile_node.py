@@ -219,7 +219,7 @@ async def test_it_cannot_say_that_nothing_was_paid(market: Market, lie: Presence
         assert (await market.client.resolve(stored)).presence is not lie
         info = await market.client.get_envelope(by_id[0], principal=by_id[1])
         assert info.presence is not lie
-        market.client._connection.pool.failed(market.client._connection.pool.target)
+        market.client._connection.pool.on_failure(market.client._connection.pool.target)
         assert (await market.client.resolve(stored)).presence is presence
         market.client._connection.pool._target = 0
 
@@ -240,7 +240,7 @@ async def test_it_cannot_keep_others_from_saying_what_was_paid(market: Market) -
     market.cluster.clock.advance_s(61)
     market.cluster.ledger.tick()
     assert (await market.client.resolve(never)).presence is Presence.NEVER
-    pool.failed(pool.target)  # an honest node is queried first, and then all nodes
+    pool.on_failure(pool.target)  # an honest node is queried first, and then all nodes
     assert (await market.client.resolve(never)).presence is Presence.NEVER
 
 

@@ -133,7 +133,7 @@ def test_operators_change_how_long_references_are_remembered(
     assert "kept for 1 day" in run("status").out
     assert run("proposal", "sign", str(order["number"]), "-k", "second").exit_code == 0
     assert "kept for 100 days" in run("status").out
-    assert cluster.ledger.state.remembering().cap == 100_000_000
+    assert cluster.ledger.state.reference_retention().cap == 100_000_000
 
 
 @pytest.mark.parametrize("cluster", [3], indirect=True)

@@ -17,13 +17,13 @@ ROWS = [(Code.OK, 1), (Code.OK, 2), (Code.OVERLOADED, 0), (Code.BAD_SIGNATURE, 0
 
 def interpreted(rows):
     batch = [
-        submit_outcomes.Waiting(
+        submit_outcomes.PendingEnvelope(
             Stored(bytes(384), bytes([number]) * 16, bytes(16), 0, 1), asyncio.Future(), math.inf
         )
         for number in range(len(rows))
     ]
     packed = (OUTCOME.pack(code, 0, count, 7 + at, 99) for at, (code, count) in enumerate(rows))
-    step = submit_outcomes.interpret(batch, SubmitResponse(outcomes=b"".join(packed)), 100)
+    step = submit_outcomes.apply_response(batch, SubmitResponse(outcomes=b"".join(packed)), 100)
     ends = [
         each.future.done() and (repr(each.future.exception() or each.future.result()))
         for each in batch

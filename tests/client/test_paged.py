@@ -75,13 +75,13 @@ def test_records_before_a_damaged_block_are_returned(monkeypatch: pytest.MonkeyP
             raise ProtocolError("damaged")
         return content[0] + 1, [SimpleNamespace(sequence=content[0])]
 
-    monkeypatch.setattr(ledger_records, "records_of", records_of)
+    monkeypatch.setattr(ledger_records, "block_records", records_of)
     count = 150
     blocks = [LogBlock(block=bytes([each])) for each in range(1, count + 1)]
-    parts = list(ledger_records.parts_of(blocks))
+    parts = list(ledger_records.record_pages(blocks))
     assert [len(records) for _, records in parts] == [100, 50]
     assert [behind for behind, _ in parts] == [101, 151]
-    left = ledger_records.parts_of([*blocks[:3], LogBlock(), *blocks[3:]])
+    left = ledger_records.record_pages([*blocks[:3], LogBlock(), *blocks[3:]])
     assert [each.sequence for each in next(left)[1]] == [1, 2, 3]
     with pytest.raises(ProtocolError):
         next(left)

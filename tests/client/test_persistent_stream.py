@@ -26,7 +26,7 @@ async def test_payments_in_a_row_share_a_call_that_ends_by_itself(
     assert leader.streams == 1
     monkeypatch.setattr(limits, "LINE_IDLE_S", 0.01)
     line = market.client._connection.pool.target._line
-    line._end_if_idle()
+    line._close_if_idle()
     async with asyncio.timeout(10):
         while leader.streams:
             leader.arrived.clear()

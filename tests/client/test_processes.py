@@ -138,14 +138,14 @@ async def test_a_fork_waits_once_for_a_loop_that_is_blocked(
         loop = asyncio.get_running_loop()
         has_let_go = False
 
-        def let_go(self) -> None:
+        def drop_connections(self) -> None:
             self.has_let_go = True
 
-    pools, process = [Pool(), Pool()], fork_safety._Process()
+    pools, process = [Pool(), Pool()], fork_safety._ForkHandlers()
     monkeypatch.setattr(fork_safety, "_ALL", pools)
     monkeypatch.setattr(fork_safety, "_TURN_TIMEOUT_S", 0.5)
-    monkeypatch.setattr(fork_safety, "_outlives", lambda _: True)
-    forking, started_s = threading.Thread(target=process.before), time.monotonic()
+    monkeypatch.setattr(fork_safety, "_grpc_outlives_wait", lambda _: True)
+    forking, started_s = threading.Thread(target=process.before_fork), time.monotonic()
     forking.start()
     forking.join()  # blocks the loop
     # waiting for every turn of every pool would take 5.5 s

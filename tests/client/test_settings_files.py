@@ -6,7 +6,7 @@ import tomllib
 import pytest
 
 from tallystick import ConfigurationError
-from tallystick.texts.settings_files import Section, checked, listen
+from tallystick.texts.settings_files import Section, listen, validate_settings
 from tallystick_bridge.settings import Settings as BridgeSettings
 
 
@@ -39,7 +39,7 @@ class Settings(Section):
 )
 def test_an_invalid_setting_is_named_with_a_fix(text, ending):
     with pytest.raises(ConfigurationError) as caught:
-        checked(Settings, tomllib.loads(text), "file")
+        validate_settings(Settings, tomllib.loads(text), "file")
     assert caught.value.details.endswith(ending)
 
 
@@ -55,11 +55,11 @@ def test_a_blank_bridge_setting_is_refused(name, blank):
     ledger = {"profile": "north", "key": "swift"}
     route = {"from": "a@north", "to": "b@south", "spare": "c", "most": "1 USD"}
     fields = {"file": "f", "ledgers": {"north": ledger, "south": ledger}, "routes": {"r": route}}
-    checked(BridgeSettings, fields, "file")
+    validate_settings(BridgeSettings, fields, "file")
     section = ledger if name in {"profile", "key", "spend_key"} else route
     section[name] = [blank] if name in {"payers", "payees"} else blank
     with pytest.raises(ConfigurationError, match=rf"\.{name}(\.0)?: must not be empty"):
-        checked(BridgeSettings, fields, "file")
+        validate_settings(BridgeSettings, fields, "file")
 
 
 def test_accepted_connections_have_tcp_nodelay():

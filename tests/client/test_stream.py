@@ -9,7 +9,7 @@ from tests.client.fake_node import Manner
 from tallystick import OutcomeUnknown, Receipt, errors, limits
 from tallystick.building.envelopes import pack, split
 from tallystick.results import OUTCOME
-from tallystick.transport.bulk_submit_stream import MessageOutcome, codes_of
+from tallystick.transport.bulk_submit_stream import MessageOutcome, status_codes
 from tallystick_ledger.codes import Code
 from tallystick_ledger.records import Transfer
 from tallystick_proto.transport.wire import SubmitResponse
@@ -174,9 +174,9 @@ async def test_a_failed_block_ends_the_stream_at_once(market: Market) -> None:
 
 def test_an_answer_without_all_its_results_is_none() -> None:
     executed = OUTCOME.pack(Code.OK, 0, 1, 7, 8)
-    assert codes_of(SubmitResponse(2 * executed, bytes(32))) == {Code.OK}
-    assert not codes_of(SubmitResponse(2 * executed, bytes(16)))
-    assert not codes_of(SubmitResponse(executed[:-1]))
+    assert status_codes(SubmitResponse(2 * executed, bytes(32))) == {Code.OK}
+    assert not status_codes(SubmitResponse(2 * executed, bytes(16)))
+    assert not status_codes(SubmitResponse(executed[:-1]))
 
 
 def test_refusals_before_ordering_have_no_results() -> None:

@@ -34,7 +34,7 @@ from tallystick.reading.read_requests import EnvelopeInfo, Presence
 from tallystick.reading.second_node_confirmation import Confirmer
 from tallystick.transport import submit_retry_loop, submitter
 from tallystick.transport.bulk_submit_stream import SubmitStream
-from tallystick.transport.submit_outcomes import Step, Verdict, Waiting
+from tallystick.transport.submit_outcomes import PendingEnvelope, Step, Verdict
 from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import AccountId, PrincipalId
 from tallystick_ledger.records import Transfer
@@ -441,7 +441,7 @@ class Impatient(AsyncClient):
             return await super().submit(again.seal(), deadline_s=deadline_s)
 
 
-class Careless(Waiting[Any]):
+class Careless(PendingEnvelope[Any]):
     """Forgets that its bytes are in flight."""
 
     __slots__ = ()
@@ -477,17 +477,17 @@ def test_paying_again_after_an_unknown_outcome_is_noticed() -> None:
 def test_bytes_on_their_way_that_are_forgotten_are_noticed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(submitter, "Waiting", Careless)
+    monkeypatch.setattr(submitter, "PendingEnvelope", Careless)
     require_noticed("refused, and executed")
 
 
 def test_doubt_that_is_forgotten_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
-    def forget(batch: list[Waiting[Any]], _: errors.TallystickError) -> Step:
+    def forget(batch: list[PendingEnvelope[Any]], _: errors.TallystickError) -> Step:
         for waiting in batch:
             waiting.under_way = False
         return Step(node_failed=True)
 
-    monkeypatch.setattr(submit_retry_loop, "note_rpc_failure", forget)
+    monkeypatch.setattr(submit_retry_loop, "record_rpc_failure", forget)
     require_noticed("refused, and executed")
 
 
@@ -498,5 +498,5 @@ def test_believing_one_node_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
         return told
 
     monkeypatch.setattr(sim_cluster, "SimNode", Hasty)
-    monkeypatch.setattr(Confirmer, "_judge", believe)
+    monkeypatch.setattr(Confirmer, "_confirm_verdict", believe)
     require_noticed("refused for ever, and executed")

@@ -17,7 +17,7 @@ WINTER = datetime(2026, 12, 1, tzinfo=UTC), datetime(2027, 2, 1, tzinfo=UTC)
 @pytest.fixture
 def system(tmp_path: Path) -> Iterator[Path]:
     """A system time-zone database that a test can fill."""
-    caches = (time_zones.database, time_zones.time_zone, time_zones._of_system)
+    caches = (time_zones.database, time_zones.time_zone, time_zones._system_version)
     before = zoneinfo.TZPATH
     zoneinfo.reset_tzpath([tmp_path])
     zoneinfo.ZoneInfo.clear_cache()
@@ -34,7 +34,7 @@ def fill(folder: Path, version: str) -> None:
     """Stores Shanghai's data as Vancouver's, so that a test can see which database is read."""
     (folder / "tzdata.zi").write_text(f"# version {version}\n")
     (folder / "America").mkdir()
-    table = time_zones._package().joinpath("Asia", "Shanghai").read_bytes()
+    table = time_zones._tzdata_package().joinpath("Asia", "Shanghai").read_bytes()
     (folder / "America" / "Vancouver").write_bytes(table)
 
 

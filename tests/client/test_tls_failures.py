@@ -132,8 +132,8 @@ async def test_a_configured_endpoint_is_asked_after_others_were_learned() -> Non
     node = Teller(1, steps, certificates=(der(NEWER),), signed_by=NEWER)
     async with telling(node):
         pool, members = client_of(ledger.genesis, node.place)
-        pool.learn({DEAD: "node-1"})
-        await members._learn_ca()
+        pool.update_members({DEAD: "node-1"})
+        await members._discover_ca()
     assert NEWER.certificate_pem in pool.tls
 
 
@@ -143,10 +143,10 @@ async def test_a_withheld_certificate_is_accepted_later() -> None:
     node = Teller(1, steps, certificates=(der(spare),), signed_by=used)
     async with telling(node):
         pool, members = client_of(ledger.genesis, node.place)
-        await members._learn_ca()
+        await members._discover_ca()
         assert used.certificate_pem not in pool.tls
         node.certificates = (der(used), der(spare))
-        await members._learn_ca()
+        await members._discover_ca()
         assert used.certificate_pem in pool.tls
 
 

@@ -8,7 +8,7 @@ import pytest
 from tests.client.fake_node import make_genesis
 
 from tallystick.cli.commands import trail
-from tallystick.cli.support.report_period import period_of
+from tallystick.cli.support.report_period import parse_period
 from tallystick.errors import ConnectionFailed
 from tallystick.reading.audit_log import AuditRead, ReadsPage
 from tallystick.texts.address_book import AccountEntry, AddressBook
@@ -48,7 +48,9 @@ def opened(directory: Path) -> Any:
 def test_reads_of_all_nodes_are_one_list_in_names(tmp_path: Path) -> None:
     silent = trail.NodeReads("node3:1", error=ConnectionFailed("Nobody there."))
     trails = [said(1, 5, 2, 1), said(2, 4, 3), silent]
-    report = trail._report(opened(tmp_path), trails, 4, period_of("", "", "UTC"), oldest=False)
+    report = trail._build_report(
+        opened(tmp_path), trails, 4, parse_period("", "", "UTC"), oldest=False
+    )
     assert report.table is not None
     rows = [(row[0][-2:], row[1]) for row in report.table.rows]
     assert rows == [("05", "1"), ("04", "2"), ("03", "2"), ("02", "1")]
@@ -64,4 +66,6 @@ def test_reads_of_all_nodes_are_one_list_in_names(tmp_path: Path) -> None:
 def test_a_list_that_no_node_answered_for_is_none(tmp_path: Path) -> None:
     silent = trail.NodeReads("node3:1", error=ConnectionFailed("Nobody there."))
     with pytest.raises(ConnectionFailed):
-        trail._report(opened(tmp_path), [silent], 4, period_of("", "", "UTC"), oldest=False)
+        trail._build_report(
+            opened(tmp_path), [silent], 4, parse_period("", "", "UTC"), oldest=False
+        )

@@ -13,7 +13,7 @@ from tests.client.statements.test_projection import project
 from tallystick.cli.commands.history import RecordWriter
 from tallystick.cli.support.address_book import AccountEntry, AddressBook, UnitEntry
 from tallystick.cli.support.record_descriptions import EFFECTS, Names
-from tallystick.cli.support.statement_layout import Sheet
+from tallystick.cli.support.statement_layout import StatementFormatter
 from tallystick.reading.history import HistoryRecord
 from tallystick.statements.statement import BREAKDOWNS
 from tallystick.texts.timestamps import LAST_NS
@@ -85,7 +85,9 @@ def test_a_sheet_has_words_for_each_movement() -> None:
     texts = defaultdict(lambda: "some name")
     with project(made) as projection:
         for row in made.state.accounts:
-            sheet = Sheet(projection.statement(row.account, 0, LAST_NS), names, texts, UTC)
+            sheet = StatementFormatter(
+                projection.statement(row.account, 0, LAST_NS), names, texts, UTC
+            )
             *_, (label, count, *_) = sheet.rows(list(BREAKDOWNS), with_usage=True)
             assert (label, count) == ("all movements", str(sheet.made.movements.count))
             assert "from the beginning to now, UTC: opening balance 0" in sheet.title

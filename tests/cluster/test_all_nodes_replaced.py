@@ -33,11 +33,11 @@ class Listener(AcknowledgementLog):
         self.longest_silence_s = 0.0
         self._heard_s = time.monotonic()
 
-    def tell(self, envelope: bytes, told: Acknowledgement, sent_after: int) -> None:
+    def record(self, envelope: bytes, told: Acknowledgement, sent_after: int) -> None:
         now_s = time.monotonic()
         self.longest_silence_s = max(self.longest_silence_s, now_s - self._heard_s)
         self._heard_s = now_s
-        super().tell(envelope, told, sent_after)
+        super().record(envelope, told, sent_after)
 
 
 @dataclass(frozen=True)

@@ -18,7 +18,7 @@ from tallystick.cli import app
 from tallystick.profile import write_profile
 from tallystick_cluster import pki
 from tallystick_ledger.governance.members_file import file_name
-from tallystick_node.admin.node_recovery import PeerUnreachableError, ask_by_tls
+from tallystick_node.admin.node_recovery import PeerUnreachableError, request_over_tls
 from tallystick_node.config import NodeConfig
 from tallystick_node.errors import RecoveryRefusedError
 from tallystick_node.peers.identity import CERTIFICATE_FILE
@@ -86,11 +86,11 @@ def test_a_new_authority_takes_the_place_of_the_old_one(changeable: Nodes, tmp_p
     peers = NodeConfig.load(nodes.directory(2)).membership(former.genesis).others(2)
     # which shows that it could connect
     with pytest.raises(RecoveryRefusedError, match="node 2 is still running"):
-        asyncio.run(ask_by_tls(identity_of(nodes.directory(2)), peers, 3, b""))
+        asyncio.run(request_over_tls(identity_of(nodes.directory(2)), peers, 3, b""))
     elsewhere = nodes.directory(2) / CERTIFICATE_FILE
     former = replace(former, ca_pem=nodes.layout.ca_pem, certificate_path=elsewhere)
     with pytest.raises(PeerUnreachableError):
-        asyncio.run(ask_by_tls(former, peers, 3, b""))
+        asyncio.run(request_over_tls(former, peers, 3, b""))
 
 
 def test_a_running_client_survives_a_hasty_rotation(changeable: Nodes) -> None:

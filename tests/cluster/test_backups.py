@@ -21,7 +21,7 @@ from tallystick_ledger.governance import restore
 from tallystick_ledger.governance.restore import Restoration
 from tallystick_ledger.ids import AccountId, operator_principal
 from tallystick_ledger.records import Scope
-from tallystick_node.admin.key_backup import keep
+from tallystick_node.admin.key_backup import back_up_keys
 from tallystick_node.backups.files import Backup
 from tallystick_node.fatal_errors import ExitCode
 from tallystick_node.peers.restore_epochs import REPLACED_FILE
@@ -116,7 +116,7 @@ def burn(nodes: Nodes, *raft_ids: int) -> None:
     """Moves the nodes' directories away, as if lost. Their keys are backed up."""
     for raft_id in raft_ids:
         home = nodes.directory(raft_id)
-        keep(home)
+        back_up_keys(home)
         home.rename(home.with_name(f"lost-{raft_id}"))
 
 

@@ -19,8 +19,8 @@ from tallystick_cluster import pki
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.manage import kill_node, stop_nodes
 from tallystick_ledger.governance.members_file import file_name
-from tallystick_node.admin.join import complete
-from tallystick_node.admin.key_backup import keep, keep_of
+from tallystick_node.admin.join import complete_join
+from tallystick_node.admin.key_backup import back_up_keys, key_backup_path
 from tallystick_node.backups.files import Backup
 from tallystick_node.peers.identity import NodeIdentity
 
@@ -38,7 +38,7 @@ def home(changeable: Nodes, monkeypatch: pytest.MonkeyPatch) -> Path:
         endpoints = tuple(changeable.layout.endpoints)
         write_profile(profile, endpoints=endpoints, key="keys/operator.key")
     for raft_id in changeable.raft_ids:
-        keep(changeable.directory(raft_id))
+        back_up_keys(changeable.directory(raft_id))
     run("key", "add", "auditor", "--scope", "audit")
     return directory
 
@@ -108,8 +108,8 @@ def test_a_cluster_forgets_nodes_that_joined_after_the_backup(home: Path, tmp_pa
     run("node", "invite", invitation)
     joined = json.loads(run("node", "join", invitation, fifth, "--host", "127.0.0.1", "--json"))
     run("node", "admit", joined["file"], joined["fingerprint"])
-    complete(fifth)
-    assert NodeIdentity.load(fifth, 5).lineage == NodeIdentity.load(lost[0], 1).lineage
+    complete_join(fifth)
+    assert NodeIdentity.load(fifth, 5).restore_epoch == NodeIdentity.load(lost[0], 1).restore_epoch
 
 
 def use_endpoint(home: Path, endpoint: str) -> None:
@@ -156,12 +156,12 @@ def test_a_restore_counts_a_new_voter_whose_address_is_unknown(
     changeable: Nodes, home: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A client uses a voter's address only after it has met the voter there."""
-    meet = MembershipTracker._meet
+    meet = MembershipTracker._fetch_from_member
 
     async def meet_founders(self, raft_id, address):
         return None if raft_id == 4 else await meet(self, raft_id, address)
 
-    monkeypatch.setattr(MembershipTracker, "_meet", meet_founders)
+    monkeypatch.setattr(MembershipTracker, "_fetch_from_member", meet_founders)
     decide = decide_for(tmp_path / "backup")
     add_voter(changeable)
     lose(home, 1)
@@ -245,7 +245,7 @@ def test_saved_keys_are_usable_after_a_ca_rotation(home: Path, tmp_path: Path) -
     run(*recover)
 
     lost = lose(home, 1, 2, 3)
-    shutil.rmtree(keep_of(second).parent)
+    shutil.rmtree(key_backup_path(second).parent)
     stick.rename(home / "keep")
     made = run("restore", backup, "--decide", "--yes", "-k", "operator", *lost, "--json")
     assert len(json.loads(made)["warnings"]) == len(lost)

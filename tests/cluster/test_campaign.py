@@ -8,7 +8,7 @@ from dataclasses import replace
 import pytest
 
 from tallystick_demo.acknowledgements import Acknowledgement, AcknowledgementLog, header_digest
-from tallystick_demo.node_store_checks import Holding, compare
+from tallystick_demo.node_store_checks import StoreContents, compare
 from tallystick_ledger.codes import Code
 
 A, B, C = (bytes([letter]) * 320 for letter in b"ABC")
@@ -22,14 +22,14 @@ TOLD = {
 def _witness() -> AcknowledgementLog:
     witness = AcknowledgementLog()
     for envelope, told in TOLD.items():
-        witness.tell(envelope, told, witness.newest)
+        witness.record(envelope, told, witness.newest)
     return witness
 
 
-def _holdings() -> list[Holding]:
+def _holdings() -> list[StoreContents]:
     executed = {header_digest(envelope): [told] for envelope, told in TOLD.items()}
     return [
-        Holding(raft_id, [b"x" * 32, b"y" * 32], deepcopy(executed), b"d" * 32)
+        StoreContents(raft_id, [b"x" * 32, b"y" * 32], deepcopy(executed), b"d" * 32)
         for raft_id in (1, 2, 3)
     ]
 
@@ -42,39 +42,39 @@ def test_what_fits_together_has_no_faults() -> None:
     assert witness.count == 3
 
 
-def _lose(holding: Holding) -> None:
+def _lose(holding: StoreContents) -> None:
     del holding.executed[header_digest(B)]
 
 
-def _double(holding: Holding) -> None:
+def _double(holding: StoreContents) -> None:
     holding.executed[header_digest(B)] *= 2
 
 
-def _double_untold(holding: Holding) -> None:
+def _double_untold(holding: StoreContents) -> None:
     holding.executed[b"u" * 32] = [Acknowledgement(4, 103, b""), Acknowledgement(5, 104, b"")]
 
 
-def _move(holding: Holding) -> None:
+def _move(holding: StoreContents) -> None:
     holding.executed[header_digest(A)] = [replace(TOLD[A], first_sequence=9)]
 
 
-def _redate(holding: Holding) -> None:
+def _redate(holding: StoreContents) -> None:
     holding.executed[header_digest(A)] = [replace(TOLD[A], timestamp_ns=9)]
 
 
-def _answer_otherwise(holding: Holding) -> None:
+def _answer_otherwise(holding: StoreContents) -> None:
     holding.executed[header_digest(B)] = [replace(TOLD[B], results=b"")]
 
 
-def _forget_an_entry(holding: Holding) -> None:
+def _forget_an_entry(holding: StoreContents) -> None:
     holding.entries.pop()
 
 
-def _change_state(holding: Holding) -> None:
+def _change_state(holding: StoreContents) -> None:
     holding.state_digest = b"e" * 32
 
 
-def _violate(holding: Holding) -> None:
+def _violate(holding: StoreContents) -> None:
     holding.violations = ["debits are not credits"]
 
 
@@ -93,7 +93,7 @@ def _violate(holding: Holding) -> None:
         _violate,
     ],
 )
-def test_damage_on_one_node_is_found(damage: Callable[[Holding], None], raft_id: int) -> None:
+def test_damage_on_one_node_is_found(damage: Callable[[StoreContents], None], raft_id: int) -> None:
     holdings = _holdings()
     damage(holdings[raft_id - 1])
     faults = compare(holdings, _witness())
@@ -116,37 +116,37 @@ def test_a_digest_that_running_nodes_told_counts() -> None:
 )
 def test_two_outcomes_for_one_envelope_are_noticed(again: Acknowledgement) -> None:
     witness = _witness()
-    witness.tell(A, TOLD[A], 0)
+    witness.record(A, TOLD[A], 0)
     assert (witness.contradictions, witness.repeats) == ([], 1)
-    witness.tell(A, again, 0)
+    witness.record(A, again, 0)
     assert len(witness.contradictions) == 1
     assert witness.count == 3
 
 
 def test_a_refusal_after_an_acknowledgement_is_noticed() -> None:
     witness = _witness()
-    witness.refuse(b"never ordered" * 20, Code.TOO_LATE)
+    witness.record_rejection(b"never ordered" * 20, Code.TOO_LATE)
     assert witness.contradictions == []
-    witness.refuse(A, Code.TOO_LATE)
+    witness.record_rejection(A, Code.TOO_LATE)
     assert len(witness.contradictions) == 1
     assert witness.refused == {"TOO_LATE": 2}
 
 
 def test_an_order_that_contradicts_events_is_noticed() -> None:
     witness = _witness()
-    witness.tell(b"D" * 320, Acknowledgement(4, 103, b""), sent_after=3)
+    witness.record(b"D" * 320, Acknowledgement(4, 103, b""), sent_after=3)
     assert witness.contradictions == []
-    witness.tell(b"E" * 320, Acknowledgement(5, 104, b""), sent_after=5)
+    witness.record(b"E" * 320, Acknowledgement(5, 104, b""), sent_after=5)
     assert len(witness.contradictions) == 1
 
 
 async def test_who_waits_for_a_count_is_woken_at_it() -> None:
     witness = AcknowledgementLog()
-    waiting = [asyncio.create_task(witness.until(count)) for count in (3, 1, 2)]
-    await witness.until(0)
+    waiting = [asyncio.create_task(witness.wait_for_total(count)) for count in (3, 1, 2)]
+    await witness.wait_for_total(0)
     woken = []
     for envelope, told in TOLD.items():
-        witness.tell(envelope, told, 0)
+        witness.record(envelope, told, 0)
         for _ in range(3):
             await asyncio.sleep(0)
         woken.append([task.done() for task in waiting])

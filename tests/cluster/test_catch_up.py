@@ -16,7 +16,7 @@ from tests.campaign.clients import RawClient
 from tests.campaign.run import settle
 from tests.cluster.nodes import Nodes
 
-from tallystick_cluster.funded_principals import fresh_id, sealed
+from tallystick_cluster.funded_principals import fresh_id, sign_envelope
 from tallystick_cluster.random_transfers import MAX_TRANSFER, Traffic, setup_traffic
 from tallystick_demo.acknowledgements import AcknowledgementLog
 from tallystick_ledger.encoding.bulk import transfers
@@ -41,7 +41,7 @@ def _bulk_envelope(traffic: Traffic, generator: random.Random) -> bytes:
         amounts,
         os.urandom(NONCE_BYTES * MAX_RECORDS),
     )
-    return sealed(traffic.ledger_id, payer.key, fresh_id(), records)
+    return sign_envelope(traffic.ledger_id, payer.key, fresh_id(), records)
 
 
 async def _send(nodes: Nodes, traffic: Traffic, witness: AcknowledgementLog) -> None:

@@ -14,7 +14,7 @@ from tallystick import SignedReceipt, verify_crossing
 from tallystick.cross_ledger.address_book import RemoteAddressBook
 from tallystick.cross_ledger.introductions import make_introduction
 from tallystick.texts.address_book import FILE_NAME, AccountEntry, AddressBook
-from tallystick_admin.commands.audit import Given, audit_both
+from tallystick_admin.commands.audit import AuditInputs, audit_both
 from tallystick_admin.cross_ledger_audit.reconcile import Fault, Verdict
 from tallystick_ledger.governance.members_file import MembersFile
 from tallystick_ledger.records import Destination
@@ -41,7 +41,7 @@ class Story:
 
     def audited(self, a: str, b: str):
         """Returns the audit of the direction from A to B, and its payments by name."""
-        given = Given([self.directory / "b.bin", self.directory / "a.bin"])
+        given = AuditInputs([self.directory / "b.bin", self.directory / "a.bin"])
         logs = (self.directory / f"a-{a}.log", self.directory / f"b-{b}.log")
         there, _ = audit_both(*logs, given).directions
         return there, {self.name(each.held.hold): each for each in there.payments}
@@ -224,7 +224,7 @@ def test_an_honest_agent_cannot_be_framed(story):
 
 def test_a_shorter_log_is_no_fault_and_no_proof(story, run):
     found, payments = story.audited("later", "honest")
-    assert found.having(Verdict.NOT_JUDGED) == [payments["later"]]
+    assert found.with_verdict(Verdict.NOT_JUDGED) == [payments["later"]]
     found, payments = story.audited("honest", "later")
     assert [story.name(each.hold) for each in found.without_hold] == ["later"]
     for logs in (("a-later.log", "b-honest.log"), ("a-honest.log", "b-later.log")):
@@ -245,7 +245,7 @@ def test_each_fault_is_found(story):
         "paid and expired": Fault.PAID_AND_EXPIRED,
         "wrongly": Fault.PAID_WRONGLY,
     }
-    assert found.having(Verdict.NOT_JUDGED) == [payments["last"]]
+    assert found.with_verdict(Verdict.NOT_JUDGED) == [payments["last"]]
 
 
 @pytest.mark.usefixtures("story")

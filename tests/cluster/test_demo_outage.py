@@ -4,7 +4,7 @@ import pytest
 
 from tallystick_cluster.errors import NotReadyError
 from tallystick_cluster.manage import NodeState
-from tallystick_demo.leader_outage import leader_among, longest_silence_s
+from tallystick_demo.leader_outage import find_leader, longest_gap_s
 from tallystick_proto.v1 import ledger_pb2
 
 
@@ -14,13 +14,13 @@ def _state(raft_id: int, role: str | None) -> NodeState:
 
 
 def test_the_leader_is_who_says_so() -> None:
-    assert leader_among([_state(1, "follower"), _state(2, "leader"), _state(3, None)]) == 2
+    assert find_leader([_state(1, "follower"), _state(2, "leader"), _state(3, None)]) == 2
 
 
 @pytest.mark.parametrize("roles", [("follower", "candidate", None), ("leader", "leader", None)])
 def test_no_single_leader_is_an_error(roles: tuple[str | None, ...]) -> None:
     with pytest.raises(NotReadyError, match="expected exactly one leader"):
-        leader_among([_state(raft_id, role) for raft_id, role in enumerate(roles, start=1)])
+        find_leader([_state(raft_id, role) for raft_id, role in enumerate(roles, start=1)])
 
 
 @pytest.mark.parametrize(
@@ -33,4 +33,4 @@ def test_no_single_leader_is_an_error(roles: tuple[str | None, ...]) -> None:
     ],
 )
 def test_silence_counts_from_the_kill(acknowledged_at_s: list[float], longest_s: float) -> None:
-    assert longest_silence_s(acknowledged_at_s, killed_at_s=10.0) == longest_s
+    assert longest_gap_s(acknowledged_at_s, killed_at_s=10.0) == longest_s

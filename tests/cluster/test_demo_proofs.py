@@ -11,7 +11,7 @@ from tests.ledger.receipt_samples import GENESIS, note, receipt
 from tallystick import Receipt, Signer
 from tallystick_demo.acknowledgements import Acknowledgement as Stored
 from tallystick_demo.data import ClientWeight, Usage
-from tallystick_demo.log_checks import Evidence, ReportedState, prove, usd
+from tallystick_demo.log_checks import Evidence, ReportedState, run_checks, usd
 from tallystick_demo.log_replay import NodeReplay
 from tallystick_demo.participants import Party, Population
 from tallystick_demo.request_plan import Offer, Plan, make_plan
@@ -143,11 +143,11 @@ def _evidence() -> Evidence:
 
 
 def _failing(evidence: Evidence) -> list[str]:
-    return [proof.name for proof in prove(evidence) if not proof.ok]
+    return [proof.name for proof in run_checks(evidence) if not proof.ok]
 
 
 def test_all_hold_over_good_evidence() -> None:
-    proofs = prove(_evidence())
+    proofs = run_checks(_evidence())
     assert [proof.name for proof in proofs] == PROOFS
     assert all(proof.ok for proof in proofs), proofs
 
@@ -347,7 +347,7 @@ def test_a_failed_proof_says_what_is_wrong() -> None:
     evidence = _evidence()
     for node in evidence.nodes:
         _first_executed(node).clear()
-    proof = prove(evidence)[0]
+    proof = run_checks(evidence)[0]
     assert proof.text.startswith("5 acknowledged envelopes")
     assert "node 1: 1 missing; node 2: 1 missing; node 3: 1 missing" in proof.text
 

@@ -21,7 +21,7 @@ from tallystick import HistoryFilter, Kind
 from tallystick.errors import ConfigurationError
 from tallystick.texts.amounts import format_amount
 from tallystick_cluster import testing
-from tallystick_cluster.dev.directory import running
+from tallystick_cluster.dev.directory import running_ledger
 from tallystick_cluster.layout import ClusterLayout, free_addresses
 from tallystick_cluster.manage import process_of
 from tallystick_gateway import ApiKeys, Settings, demo_model
@@ -236,9 +236,12 @@ def test_invalid_servers_are_refused_before_anything_is_created(
 
 def test_a_ledger_of_somebody_else_is_left_alone(tmp_path: Path) -> None:
     (tmp_path / "cluster.json").write_text("{}")
-    with pytest.raises(ConfigurationError, match="was not created by"), running(tmp_path):
+    with pytest.raises(ConfigurationError, match="was not created by"), running_ledger(tmp_path):
         pass
     assert [path.name for path in tmp_path.iterdir()] == ["cluster.json"]
     (tmp_path / "cluster.json").rename(tmp_path / "dev.json")
-    with pytest.raises(ConfigurationError, match="its setup was interrupted"), running(tmp_path):
+    with (
+        pytest.raises(ConfigurationError, match="its setup was interrupted"),
+        running_ledger(tmp_path),
+    ):
         pass

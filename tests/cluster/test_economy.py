@@ -16,8 +16,8 @@ from tallystick_demo.app import app
 from tallystick_demo.console import Screen
 from tallystick_demo.economy import app as economy_app
 from tallystick_demo.economy.report_statistics import Figures
-from tallystick_demo.economy.run import Options, Outcome, figures_of, play
-from tallystick_demo.economy.statements import Closing
+from tallystick_demo.economy.run import Options, Outcome, compute_statistics, run_simulation
+from tallystick_demo.economy.statements import ClosingStatements
 from tallystick_ledger.ids import AccountId, TimestampNs
 
 # Takes two minutes, mostly for the cards' notice period.
@@ -35,7 +35,7 @@ REQUESTS = 150
 def outcome(tmp_path_factory: pytest.TempPathFactory) -> Outcome:
     directory = tmp_path_factory.mktemp("economy") / "kept"
     options = Options(directory, REQUESTS, seconds=20, in_flight=16, seed=1, keep=True)
-    made = play(options, Screen(to_stderr=True))
+    made = run_simulation(options, Screen(to_stderr=True))
     layout = ClusterLayout.open(directory)
     assert all(process_of(layout, node.raft_id) is None for node in layout.nodes)
     assert {"auditor.key", "gateway.key", "openai-meter-1.key"} <= {
@@ -49,7 +49,7 @@ def _failed(figures: Figures) -> set[str]:
 
 
 def test_a_day_of_it_is_right(outcome: Outcome) -> None:
-    figures = figures_of(outcome)
+    figures = compute_statistics(outcome)
     assert _failed(figures) == set()
     assert figures.ok
     refused = outcome.acts.metered.refused
@@ -76,13 +76,17 @@ def _shares(outcome: Outcome) -> list[int]:
 def test_grants_pay_a_part(outcome: Outcome) -> None:
     assert sum(_shares(outcome)) > 0
     (table,) = [
-        each for each in figures_of(outcome).tables if each.columns[0].startswith("the city")
+        each
+        for each in compute_statistics(outcome).tables
+        if each.columns[0].startswith("the city")
     ]
     assert [row[0] for row in table.rows] == ["deepseek", "mistral"]
 
 
 def test_debts_move_in_net(outcome: Outcome) -> None:
-    (table,) = [each for each in figures_of(outcome).tables if each.columns[0] == "netting, USD"]
+    (table,) = [
+        each for each in compute_statistics(outcome).tables if each.columns[0] == "netting, USD"
+    ]
     assert [row[0] for row in table.rows][-2:] == ["broker", "all"]
     assert 0 < sum(outcome.acts.netting.moved) < sum(outcome.acts.netting.gross)
 
@@ -91,7 +95,7 @@ def _with_closing(outcome: Outcome, **changes: object) -> Outcome:
     return replace(outcome, closing=replace(outcome.closing, **changes))  # type: ignore[arg-type]
 
 
-def _first_posting(closing: Closing, cause: str) -> tuple[AccountId, Posting]:
+def _first_posting(closing: ClosingStatements, cause: str) -> tuple[AccountId, Posting]:
     return next(
         (account, posting)
         for account, postings in closing.postings.items()
@@ -277,13 +281,13 @@ PLANTED: dict[str, tuple[Callable[[Outcome], Outcome], set[str]]] = {
 
 def test_something_is_planted_under_each_check(outcome: Outcome) -> None:
     planted = set().union(*(names for _, names in PLANTED.values()))
-    assert {each.name for each in figures_of(outcome).checks} - planted == {"sum_USD-NET"}
+    assert {each.name for each in compute_statistics(outcome).checks} - planted == {"sum_USD-NET"}
 
 
 @pytest.mark.parametrize("plant", PLANTED)
 def test_what_is_planted_is_found(outcome: Outcome, plant: str) -> None:
     change, names = PLANTED[plant]
-    figures = figures_of(change(outcome))
+    figures = compute_statistics(change(outcome))
     assert names <= _failed(figures)
     assert not figures.ok
 
@@ -296,7 +300,7 @@ def test_the_exit_code_and_the_last_line(
         (outcome, 0, "all checks ok"),
         (change(outcome), 1, "1 OF"),
     ):
-        figures = figures_of(made)
+        figures = compute_statistics(made)
         monkeypatch.setattr(economy_app, "run_economy", lambda *_, figures=figures: figures)
         result = CliRunner().invoke(app, ["economy", "--keep", str(tmp_path)])
         assert result.exit_code == code

@@ -13,24 +13,24 @@ from tallystick_demo.economy.model_prices import (
     OFFERS,
     PRICE_LISTS,
     PRICES_AT_NS,
-    Books,
-    models_of,
-    moved,
+    Catalogs,
     price_list,
+    provider_models,
+    shift_windows,
 )
-from tallystick_demo.economy.netting import passed_on
-from tallystick_demo.economy.rate_cards import LEAD_NS, dearest_nano, set_times
-from tallystick_demo.economy.request_plan import DAY_MS, Plan, Role, Way, make_plan
-from tallystick_demo.economy.simulated_day import NS_PER_S, Day, clock
-from tallystick_demo.economy.vouchers import chained
+from tallystick_demo.economy.netting import forwarded_requests
+from tallystick_demo.economy.rate_cards import LEAD_NS, max_price_nano, set_times
+from tallystick_demo.economy.request_plan import DAY_MS, PaymentMethod, Plan, Role, make_plan
+from tallystick_demo.economy.simulated_day import NS_PER_S, Day, format_time_of_day
+from tallystick_demo.economy.vouchers import commitment_hash
 
 ALL = 20_000
 WEIGHTS = load_weights()
 
 
 @pytest.fixture(scope="module")
-def books() -> Books:
-    return Books()
+def books() -> Catalogs:
+    return Catalogs()
 
 
 @pytest.fixture(scope="module")
@@ -92,12 +92,12 @@ def test_who_is_there(plan: Plan) -> None:
 
 
 def test_regulars_pay_for_the_second_trace_by_vouchers(plan: Plan) -> None:
-    vouchers = plan.paid_by(Way.CHANNEL)
+    vouchers = plan.paid_by(PaymentMethod.CHANNEL)
     assert {job.consumer for job in vouchers} == {0, 1, 2}
     assert {job.offer.provider for job in vouchers} == {"moonshot"}
-    metered = plan.paid_by(Way.METER)
+    metered = plan.paid_by(PaymentMethod.METER)
     assert {plan.consumers[job.consumer].role for job in metered} == {Role.GATEWAY, Role.COMPANY}
-    assert sum(len(plan.paid_by(way)) for way in Way) == len(plan.jobs)
+    assert sum(len(plan.paid_by(way)) for way in PaymentMethod) == len(plan.jobs)
 
 
 def test_tokens_are_counted_on_one_meter_each(plan: Plan) -> None:
@@ -109,10 +109,10 @@ def test_tokens_are_counted_on_one_meter_each(plan: Plan) -> None:
 
 
 @pytest.mark.thorough
-def test_no_request_costs_more_than_its_worst_case(plan: Plan, books: Books) -> None:
+def test_no_request_costs_more_than_its_worst_case(plan: Plan, books: Catalogs) -> None:
     for job in plan.jobs[::97]:
-        cost = dearest_nano(books, job.offer, job.usage)
-        assert 0 < cost <= dearest_nano(books, job.offer, job.worst_usage)
+        cost = max_price_nano(books, job.offer, job.usage)
+        assert 0 < cost <= max_price_nano(books, job.offer, job.worst_usage)
 
 
 @pytest.mark.parametrize("change", [{"trace": Trace.AZURE}, {"output_tokens": 2_049}])
@@ -124,14 +124,14 @@ def test_a_day_that_cannot_be_is_refused(change: dict[str, object]) -> None:
 
 
 @pytest.mark.thorough
-def test_both_books_have_what_is_sold(books: Books) -> None:
+def test_both_books_have_what_is_sold(books: Catalogs) -> None:
     assert len({each.bundled for each in PRICE_LISTS}) == 2
     for of in PRICE_LISTS:
         for date_ns in of.dates_ns:
-            assert set(models_of(of.provider)) <= books.card(of, date_ns).models
+            assert set(provider_models(of.provider)) <= books.card(of, date_ns).models
 
 
-def test_the_card_that_changes_is_the_books_own_change(books: Books) -> None:
+def test_the_card_that_changes_is_the_books_own_change(books: Catalogs) -> None:
     of = price_list("openai")
     before, after = (books.card(of, date_ns) for date_ns in of.dates_ns)
     assert before.effective_from_ns < after.effective_from_ns
@@ -144,11 +144,11 @@ def test_the_card_that_changes_is_the_books_own_change(books: Books) -> None:
 
 
 @pytest.mark.parametrize("minutes", [0, 1, 450, 451, 989, 990, 1_439])
-def test_moved_hours_price_what_the_book_prices_earlier(books: Books, minutes: int) -> None:
+def test_moved_hours_price_what_the_book_prices_earlier(books: Catalogs, minutes: int) -> None:
     of = price_list("deepseek")
     (offer,) = (each for each in OFFERS if each.has_hours)
     card = books.card(of, PRICES_AT_NS)
-    later = moved(card, minutes)
+    later = shift_windows(card, minutes)
     for minute in range(0, 1_440, 30):
         at_ns = minute * 60 * NS_PER_S
         for meter in (Meter.INPUT, Meter.OUTPUT):
@@ -182,11 +182,11 @@ def test_a_day_in_seconds() -> None:
     # The usage occurred on the previous day, at the traces' own time.
     assert PRICES_AT_NS - day.occurred_at_ns(0) == 86_400 * NS_PER_S
     assert day.occurred_at_ns(1_500) - day.occurred_at_ns(0) == 1_500_000_000
-    assert clock(DAY_MS // 2 + 61_000) == "12:01"
+    assert format_time_of_day(DAY_MS // 2 + 61_000) == "12:01"
 
 
 def test_every_fourth_request_is_passed_on_to_somebody_else(plan: Plan) -> None:
-    debts = passed_on(plan.jobs)
+    debts = forwarded_requests(plan.jobs)
     azure = [job for job in plan.jobs if job.arrival.trace is Trace.AZURE]
     assert {debt.job.number for debt in debts} == {
         job.number for job in azure if job.number % 4 == 0
@@ -199,9 +199,11 @@ def test_every_fourth_request_is_passed_on_to_somebody_else(plan: Plan) -> None:
 
 
 def test_a_commitment_covers_every_request_in_order(plan: Plan) -> None:
-    first, second = plan.paid_by(Way.CHANNEL)[:2]
-    assert chained(chained(b"", first), second) != chained(chained(b"", second), first)
-    assert chained(b"", first) != chained(b"", replace(first, number=9))
+    first, second = plan.paid_by(PaymentMethod.CHANNEL)[:2]
+    assert commitment_hash(commitment_hash(b"", first), second) != commitment_hash(
+        commitment_hash(b"", second), first
+    )
+    assert commitment_hash(b"", first) != commitment_hash(b"", replace(first, number=9))
 
 
 def test_a_check_over_nothing_does_not_hold() -> None:

@@ -17,7 +17,7 @@ from typer.testing import CliRunner
 from tallystick import Client, Signer, SigningKey
 from tallystick.cli import app
 from tallystick_cluster import pki
-from tallystick_cluster.agreed_membership import who_runs
+from tallystick_cluster.agreed_membership import newest_status
 from tallystick_cluster.layout import free_addresses
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.membership import Membership
@@ -74,7 +74,7 @@ def run(*arguments: object) -> dict[str, Any]:
 
 def voters(nodes: Nodes) -> frozenset[int]:
     layout = nodes.layout
-    rows = who_runs(layout.ca_pem, layout.endpoints).nodes
+    rows = newest_status(layout.ca_pem, layout.endpoints).nodes
     return Membership.from_rows(Genesis.decode(layout.genesis), rows).voters
 
 

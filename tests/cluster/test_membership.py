@@ -15,7 +15,7 @@ from typer.testing import CliRunner
 from tallystick import Client, SigningKey
 from tallystick.cli import app
 from tallystick_cluster import membership
-from tallystick_cluster.agreed_membership import who_runs
+from tallystick_cluster.agreed_membership import newest_status
 from tallystick_cluster.errors import AdditionCancelledError, ClusterError
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.manage import log_tail, stop_nodes, wait_ready
@@ -132,7 +132,7 @@ def test_a_newcomer_is_called_off(nodes: Nodes) -> None:
             add_node(nodes.layout, call_off)
         assert not nodes.layout.node_directory(raft_id).exists()
         assert ClusterLayout.open(directory) == nodes.layout
-    found = who_runs(nodes.layout.ca_pem, nodes.layout.endpoints)
+    found = newest_status(nodes.layout.ca_pem, nodes.layout.endpoints)
     membership = Membership.from_rows(Genesis.decode(nodes.layout.genesis), found.nodes)
     assert (membership.voters, membership.learners) == ({1, 2, 3}, frozenset())
 

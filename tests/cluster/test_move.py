@@ -17,10 +17,10 @@ from tallystick.texts.text_files import write_text
 from tallystick_admin.commands.move import MOVE_FILE, _listen_address
 from tallystick_cluster import pki
 from tallystick_cluster.commands.cluster import make_cluster
-from tallystick_cluster.genesis_parameters import Terms
+from tallystick_cluster.genesis_parameters import GenesisParameters
 from tallystick_cluster.layout import CLUSTER_FILE, ClusterLayout, free_addresses
 from tallystick_cluster.manage import kill_node, start_all, stop_nodes
-from tallystick_node.admin.key_backup import keep
+from tallystick_node.admin.key_backup import back_up_keys
 from tallystick_node.config import NodeConfig
 from tallystick_node.peers.announced_addresses import AnnouncedAddresses
 from tallystick_node.peers.identity import NodeIdentity
@@ -79,14 +79,14 @@ def test_an_operator_elsewhere_approves_a_move(changeable: Nodes, tmp_path: Path
     assert not (directory / MOVE_FILE).exists()
     identity = NodeIdentity.load(directory, 2)
     assert identity.member == keys
-    assert {"localhost", "lb.example.org"} <= {*pki.names_in(identity.certificate_pem)}
+    assert {"localhost", "lb.example.org"} <= {*pki.certificate_hosts(identity.certificate_pem)}
 
 
 @pytest.mark.cluster
 @pytest.mark.thorough
 def test_a_stopped_node_and_old_saved_keys_find_nodes_that_have_moved(changeable: Nodes) -> None:
     home, lost = changeable.layout.directory, changeable.directory(3)
-    saved = shutil.copytree(keep(lost), home / "saved")
+    saved = shutil.copytree(back_up_keys(lost), home / "saved")
     changeable.stop(3)
     run("node", "move", changeable.directory(1), "--host", new_host())
     stop_nodes(changeable.layout, [2])  # so that node 3 may have to follow node 1
@@ -107,7 +107,7 @@ def test_a_move_waits_for_all_operators(tmp_path: Path, monkeypatch: pytest.Monk
     second = SigningKey(bytes(range(32)))
     write_text(key := tmp_path / "second.key", f"{bytes(range(32)).hex()}\n", mode=0o600)
     layout = make_cluster(
-        tmp_path / "c", 1, Terms(operators=(second.public_key,), operator_quorum=2)
+        tmp_path / "c", 1, GenesisParameters(operators=(second.public_key,), operator_quorum=2)
     )
     home, (node,), directory = layout.directory, layout.nodes, layout.node_directory(1)
     start_all(layout)
@@ -160,7 +160,7 @@ def test_all_addresses_change_after_a_node_was_replaced(changeable: Nodes) -> No
 
 
 def test_only_a_valid_announcement_of_an_unlisted_peer_is_used(tmp_path: Path) -> None:
-    config = NodeConfig.load(make_cluster(tmp_path / "c", 3, Terms()).node_directory(1))
+    config = NodeConfig.load(make_cluster(tmp_path / "c", 3, GenesisParameters()).node_directory(1))
     announced = AnnouncedAddresses(config)
     for invalid in (b"", b"a:1", b"a b", b"a:99999 a:1", b"\xff:1 a:1", b"a" * 300 + b":1 a:1"):
         assert not announced.add(4, invalid)

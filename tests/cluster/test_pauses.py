@@ -15,7 +15,7 @@ from tests.cluster.nodes import Nodes, until_async
 
 from tallystick import AsyncClient, Signer
 from tallystick.errors import ConnectionFailed
-from tallystick_cluster.funded_principals import fresh_id, sealed
+from tallystick_cluster.funded_principals import fresh_id, sign_envelope
 from tallystick_cluster.random_transfers import Party, Traffic, setup_traffic
 from tallystick_demo.acknowledgements import Acknowledgement, AcknowledgementLog
 from tallystick_ledger.codes import Code
@@ -34,7 +34,7 @@ READS_AFTER = 200
 def _payment(traffic: Traffic, payer: Party, payee: Party, nonce: bytes) -> bytes:
     """An envelope that moves one unit."""
     record = Transfer(payer.account, payee.account, Amount(1)).encode(nonce)
-    return sealed(traffic.ledger_id, payer.key, fresh_id(), record)
+    return sign_envelope(traffic.ledger_id, payer.key, fresh_id(), record)
 
 
 async def _credited(client: AsyncClient, party: Party) -> int | None:
@@ -79,7 +79,7 @@ def _take(
     if int.from_bytes(outcome[:2], "little") in (Code.OK, Code.DUPLICATE):
         sequence, timestamp_ns = (int.from_bytes(outcome[at : at + 8], "little") for at in (8, 16))
         results = answer.results if any(answer.results) else b""
-        witness.tell(envelope, Acknowledgement(sequence, timestamp_ns, results), sent_after)
+        witness.record(envelope, Acknowledgement(sequence, timestamp_ns, results), sent_after)
 
 
 async def test_a_frozen_leader_wakes_up_and_answers_nothing_stale(nodes: Nodes) -> None:

@@ -66,7 +66,7 @@ def test_clients_get_the_public_addresses(public: str, endpoints: tuple, name: s
     client = load_profile("ledger/client")
     assert (client.endpoints, client.key) == (endpoints, None)
     assert client.read_ledger_id() == load_profile("ledger").read_ledger_id()
-    names = pki.names_in(Path("ledger/keep/node-2/identity/node.pem").read_bytes())
+    names = pki.certificate_hosts(Path("ledger/keep/node-2/identity/node.pem").read_bytes())
     assert set(names) == {"node-2", *pki.DEFAULT_NAMES, "b.example", name}
     rows = [line.split("\t") for line in Path("ledger/ports.txt").read_text().splitlines()]
     assert [row[2] for row in rows if row[1] == "b.example"] == ["7401", "7501", "7601", "7701"]
@@ -157,7 +157,7 @@ def test_a_founder_sends_and_receives_no_secrets() -> None:
     assert "founder is not empty" in error_of("node install ledger/node-1.zip founder")
     assert files_in("other") == before
     run(f"{install} founder")
-    assert "b.example" in pki.names_in(Path("keep/founder/identity/node.pem").read_bytes())
+    assert "b.example" in pki.certificate_hosts(Path("keep/founder/identity/node.pem").read_bytes())
 
 
 @pytest.mark.thorough
@@ -169,7 +169,7 @@ def test_a_read_only_parent_only_causes_a_warning(monkeypatch: pytest.MonkeyPatc
 
     line = run("node keys other --raft-id 1 --authority ca")["node"]
     run(f"genesis new genesis.bin --operator ledger/keys/operator.key --node {line}")
-    monkeypatch.setattr(key_backup, "keep", read_only)
+    monkeypatch.setattr(key_backup, "back_up_keys", read_only)
     for command in (
         "node install ledger/node-1.zip node",
         "node renew node --authority ledger/authority",
@@ -189,7 +189,7 @@ def test_a_read_only_parent_only_causes_a_warning(monkeypatch: pytest.MonkeyPatc
 def test_an_interrupted_installation_is_repeated(monkeypatch: pytest.MonkeyPatch) -> None:
     run(f"prepare ledger {THREE}")
     with monkeypatch.context() as patch:
-        patch.setattr(bundles, "note_copy", Mock(side_effect=OSError(errno.ENOSPC, "No space")))
+        patch.setattr(bundles, "mark_copy", Mock(side_effect=OSError(errno.ENOSPC, "No space")))
         assert "No space" in error_of("node install ledger/node-1.zip node")
     assert "already installed" in error_of("node install ledger/node-2.zip node")
     run("node install ledger/node-1.zip node")

@@ -15,8 +15,8 @@ from tallystick_cluster.layout import CLUSTER_FILE, ClusterLayout
 from tallystick_cluster.manage import kill_node, stop_nodes, wait_ready
 from tallystick_cluster.random_transfers import setup_traffic
 from tallystick_demo.acknowledgements import AcknowledgementLog
-from tallystick_node.admin.key_backup import keep, keep_of
-from tallystick_node.consensus.stale_replica import votes_again
+from tallystick_node.admin.key_backup import back_up_keys, key_backup_path
+from tallystick_node.consensus.stale_replica import may_vote_again
 from tallystick_node.fatal_errors import ExitCode
 from tallystick_node.peers.identity import IDENTITY_DIRECTORY
 
@@ -30,8 +30,8 @@ def _run(*arguments: object) -> Result:
 def _lose(nodes: Nodes, raft_id: int) -> Path:
     """Kills a node and moves its directory away, leaving only the key backup."""
     directory = nodes.directory(raft_id)
-    if not keep_of(directory).exists():
-        keep(directory)
+    if not key_backup_path(directory).exists():
+        back_up_keys(directory)
     nodes.kill(raft_id)
     directory.rename(directory.with_name(f"lost-{raft_id}-{time.time_ns()}"))
     return directory
@@ -96,7 +96,7 @@ def test_operators_sign_a_file_where_nodes_have_their_own_machines(nodes: Nodes)
     assert "Node 2 may start" in ready.stdout, ready.output
     assert "may still have its log" in str(_run("recover", directory).exception)
     nodes.start(first)
-    until(lambda: votes_again(directory), "the node votes again")
+    until(lambda: may_vote_again(directory), "the node votes again")
 
     _lose(nodes, first)
     _lose(nodes, second)
@@ -117,7 +117,7 @@ def test_disks_are_lost_after_nodes_have_come_and_gone(changeable: Nodes) -> Non
         wait_ready(layout)
         kill_node(layout, lost)
         if lost == 2:  # `add` has backed up the keys of node 4
-            keep(layout.node_directory(lost))
+            back_up_keys(layout.node_directory(lost))
         shutil.rmtree(layout.node_directory(lost))
         done = _run("recover", layout.node_directory(lost), "--json")
         assert done.exit_code == 0, (done.output, done.exception)

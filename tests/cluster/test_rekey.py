@@ -15,7 +15,7 @@ from tallystick_admin.commands import rekey as rekeying
 from tallystick_cluster import pki
 from tallystick_node.admin.join import JOINING_FILE
 from tallystick_node.admin.key_rotation import NEXT_DIRECTORY
-from tallystick_node.admin.node_recovery import ask_by_tls
+from tallystick_node.admin.node_recovery import request_over_tls
 from tallystick_node.admin.previous_keys import FORMER_FILE
 from tallystick_node.config import NodeConfig
 from tallystick_node.errors import RecoveryRefusedError
@@ -46,7 +46,7 @@ def test_the_leader_gets_new_keys_while_another_node_is_away(changeable: Nodes) 
 
     peers = NodeConfig.load(directory).membership(stolen.genesis).others(leader)
     with pytest.raises(RecoveryRefusedError, match="does not belong to a known node"):
-        asyncio.run(ask_by_tls(stolen, peers, other, b""))
+        asyncio.run(request_over_tls(stolen, peers, other, b""))
 
 
 def test_a_node_finds_out_at_its_start_that_its_old_keys_have_ended(changeable: Nodes) -> None:
@@ -70,7 +70,7 @@ def test_who_is_connected_with_the_old_keys_does_not_stay(changeable: Nodes) -> 
     leader = nodes.leader()
     robbed = next(each for each in nodes.raft_ids if each != leader)
     waiting = nodes.directory(robbed) / NEXT_DIRECTORY
-    file = rekeying._make(nodes.directory(robbed))
+    file = rekeying._stage_new_keys(nodes.directory(robbed))
     aside = waiting.rename(nodes.layout.directory / "aside")
     operator = Options(profile=nodes.layout.directory)
     approval = rekeying.sign(operator, aside / JOINING_FILE, file.fingerprint, rekey=robbed)
@@ -103,10 +103,10 @@ def test_a_running_node_gets_its_certificate_without_the_file(
 ) -> None:
     directory, home = changeable.directory(2), changeable.layout.directory
     run("renew", directory, "--authority", home / "authority", "--host", "balancer.example.org")
-    former, file = identity_of(directory).member, rekeying._make(directory)
+    former, file = identity_of(directory).member, rekeying._stage_new_keys(directory)
     sent = shutil.copy(directory / NEXT_DIRECTORY / JOINING_FILE, tmp_path)
     assert run("admit", sent, file.fingerprint, "--rekey", 2, "-p", home)["delivered"]
     until(lambda: not (directory / NEXT_DIRECTORY).exists(), "it takes its new keys")
     changeable.settled()
     assert identity_of(directory).member != former
-    assert "balancer.example.org" in pki.names_in(identity_of(directory).certificate_pem)
+    assert "balancer.example.org" in pki.certificate_hosts(identity_of(directory).certificate_pem)

@@ -11,7 +11,7 @@ from tallystick_admin.saved_keys import LedgerKeys
 from tallystick_cluster import pki
 from tallystick_ledger.governance.members_file import History, MembersFile
 from tallystick_ledger.governance.membership import Member, Membership
-from tallystick_node.peers.certificates import is_good_certificate
+from tallystick_node.peers.certificates import is_valid_certificate
 
 OLD, NEW = (pki.make_ca(now_ns=time.time_ns()) for _ in range(2))
 
@@ -38,7 +38,7 @@ def test_only_current_and_next_keys_are_certified() -> None:
     keys = ledger(current, following, gone)
     for each in (current, following):
         renewed = keys.certify(NEW, each, None)
-        assert is_good_certificate(renewed, pki.transport_identity(each), NEW.certificate_pem)
+        assert is_valid_certificate(renewed, pki.transport_identity(each), NEW.certificate_pem)
     for each in (gone, issued(1)):
         with pytest.raises(ValueError, match="not the current or next key"):
             keys.certify(NEW, each, None)
@@ -51,6 +51,9 @@ def test_the_old_certificate_does_not_choose_the_names() -> None:
     keys = ledger(greedy, impostor, issued(2))
     with pytest.raises(ValueError, match="--host"):
         keys.certify(NEW, greedy, None)
-    assert pki.names_in(keys.certify(NEW, greedy, ["one.example"])) == ["node-1", "one.example"]
+    assert pki.certificate_hosts(keys.certify(NEW, greedy, ["one.example"])) == [
+        "node-1",
+        "one.example",
+    ]
     with pytest.raises(ValueError, match="does not belong to node 1"):
         keys.certify(NEW, impostor, ["one.example"])

@@ -12,7 +12,7 @@ from tests.cluster.test_backups import Shop, client_of
 
 from tallystick import ConnectionFailed
 from tallystick_demo.node_store_checks import open_store
-from tallystick_node.applying.segment_writer import Cutter
+from tallystick_node.applying.segment_writer import SegmentBuilder
 from tallystick_node.fatal_errors import ExitCode
 from tallystick_node.peers.identity import DATABASE_DIRECTORY
 
@@ -63,8 +63,8 @@ def sealed(tmp_path: Path) -> Iterator[Sealed]:
         nodes.stop(1, 2)
         for raft_id in (1, 2):
             store = open_store(nodes.layout, raft_id)
-            cutter = Cutter(store, segment_entries=4)
-            while cutter.seal_some(store.commit_index):
+            cutter = SegmentBuilder(store, segment_entries=4)
+            while cutter.write_next_batch(store.commit_index):
                 pass
             cutter.close()
             store.close()

@@ -10,7 +10,7 @@ from tests.node.history_tools import client_of, node_at
 
 from tallystick import AsyncClient, Signer, SigningKey
 from tallystick.texts.text_files import write_text
-from tallystick_cluster.genesis_parameters import Terms
+from tallystick_cluster.genesis_parameters import GenesisParameters
 from tallystick_cluster.layout import ClusterLayout, create_cluster
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.proofs.cross_ledger import reference_of
@@ -49,7 +49,7 @@ class Side:
 
 @asynccontextmanager
 async def side(directory: Path, symbol: str) -> AsyncIterator[Side]:
-    terms = Terms(rules_version=3)
+    terms = GenesisParameters(rules_version=3)
     layout = create_cluster(directory, node_count=1, now_ns=time.time_ns(), terms=terms)
     async with node_at(layout.node_directory(1)) as node, client_of(layout) as client:
         made = Side(layout, node, client)

@@ -10,7 +10,7 @@ from tests.gateway.processes import gateway, ledger, sell
 
 from tallystick import Client, Scope, SigningKey
 from tallystick_cluster.commands.cluster import make_cluster
-from tallystick_cluster.genesis_parameters import Terms
+from tallystick_cluster.genesis_parameters import GenesisParameters
 from tallystick_cluster.layout import free_addresses
 from tallystick_cluster.manage import start_all, stop_nodes
 from tallystick_console.operator_nodes import read_nodes
@@ -57,7 +57,7 @@ def test_the_page_shows_what_is_down_and_what_was_not_charged(tmp_path):
 
 def test_a_waiting_proposal_is_listed_for_an_operator_key(tmp_path):
     second = SigningKey(b"\2" * 32).public_key
-    layout = make_cluster(tmp_path, 1, Terms(operators=(second,), operator_quorum=2))
+    layout = make_cluster(tmp_path, 1, GenesisParameters(operators=(second,), operator_quorum=2))
     try:
         start_all(layout, 60)
         with Client.from_profile(tmp_path) as client:

@@ -18,7 +18,7 @@ from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.manage import start_all, stop_nodes
 from tallystick_console.audit_reports import Follower
 from tallystick_console.follower import FILE_NAME
-from tallystick_node.admin.key_backup import keep
+from tallystick_node.admin.key_backup import back_up_keys
 
 pytestmark = [pytest.mark.patient, pytest.mark.thorough]
 
@@ -78,7 +78,7 @@ def reused(shop, tmp_path_factory):
 
     layout, end = ClusterLayout.open(shop.hub.home), advance(shop)
     stop_nodes(layout)
-    keep(node)
+    back_up_keys(node)
     shutil.rmtree(node)
     command(shop, "restore", backup, "--decide", "--yes", "-k", "operator", node)
     start_all(layout, 60)

@@ -51,7 +51,7 @@ from tallystick_ledger.spec import (
     units,
 )
 from tallystick_ledger.spec.refusal import Refused, require
-from tallystick_ledger.spec.signer_checks import Place
+from tallystick_ledger.spec.signer_checks import RecordContext
 from tallystick_ledger.spec.state import State
 from tallystick_ledger.state_rows import (
     AccountFlags,
@@ -234,7 +234,7 @@ def expiry_of_nothing_has_no_effect(patch: pytest.MonkeyPatch) -> None:
 
 
 def payer_may_release(patch: pytest.MonkeyPatch) -> None:
-    def hold_of_either(state: State, place: Place, hold_id: bytes) -> HoldRow:
+    def hold_of_either(state: State, place: RecordContext, hold_id: bytes) -> HoldRow:
         row = state.holds.get(hold_id)  # type: ignore[arg-type]
         owners = () if row is None else (row.payer_account, row.payee_account)
         if row is None or place.principal not in [state.accounts[id_].owner for id_ in owners]:
@@ -299,7 +299,7 @@ def rotation_takes_the_later_end(patch: pytest.MonkeyPatch) -> None:
 def rotation_keeps_the_old_key(patch: pytest.MonkeyPatch) -> None:
     original = registry._revoke_key
 
-    def revoke(state: State, place: Place, row: KeyRow) -> None:
+    def revoke(state: State, place: RecordContext, row: KeyRow) -> None:
         if row.key != place.signing_key:
             original(state, place, row)
 
@@ -307,7 +307,7 @@ def rotation_keeps_the_old_key(patch: pytest.MonkeyPatch) -> None:
 
 
 def any_owner_key_may_go(patch: pytest.MonkeyPatch) -> None:
-    def revoke(state: State, place: Place, record: Key) -> None:
+    def revoke(state: State, place: RecordContext, record: Key) -> None:
         row = state.keys.get(record.key)
         if row is None or row.principal != place.principal:
             raise Refused(Code.KEY_NOT_FOUND)
@@ -333,7 +333,7 @@ def close_overlooks_what_is_promised(patch: pytest.MonkeyPatch) -> None:
 
 
 def conflict_without_the_original(patch: pytest.MonkeyPatch) -> None:
-    original = envelopes._refused_whole
+    original = envelopes._reject_envelope
 
     def refused(
         envelope: Envelope,
@@ -344,7 +344,7 @@ def conflict_without_the_original(patch: pytest.MonkeyPatch) -> None:
     ) -> envelopes.Outcome:
         return original(envelope, swept, code, principal)
 
-    patch.setattr(envelopes, "_refused_whole", refused)
+    patch.setattr(envelopes, "_reject_envelope", refused)
 
 
 def vouchers_are_not_verified(patch: pytest.MonkeyPatch) -> None:
@@ -410,7 +410,7 @@ def corrections_have_a_ceiling_each(patch: pytest.MonkeyPatch) -> None:
         row = (cited.sequence_number, cited.timestamp_ns, *accounts_, cited.amount, Amount(0))
         return CorrectionRow(*row)
 
-    patch.setattr(corrections, "_corrected_so_far", corrected_so_far)
+    patch.setattr(corrections, "_correction_row", corrected_so_far)
 
 
 def window_of_corrections_is_never_over(patch: pytest.MonkeyPatch) -> None:

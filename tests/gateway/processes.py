@@ -11,7 +11,7 @@ from tests.earlier_clock import earlier_clock
 from tallystick import Client, PrincipalId, Signer, SigningKey
 from tallystick.texts.address_book import AccountEntry, UnitEntry, load_book
 from tallystick_cluster.commands.cluster import make_cluster
-from tallystick_cluster.genesis_parameters import Terms
+from tallystick_cluster.genesis_parameters import GenesisParameters
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.manage import start_all, stop_nodes
 from tallystick_gateway import Route, issue_api_key, open_gateway
@@ -25,7 +25,7 @@ MONEY = 10**9
 @contextmanager
 def ledger(directory: Path, nodes: int) -> Iterator[ClusterLayout]:
     """A ledger on which acme has 1 USD."""
-    layout = make_cluster(directory, nodes, Terms())
+    layout = make_cluster(directory, nodes, GenesisParameters())
     try:
         start_all(layout, 60)
         with Client.from_profile(directory) as client:

@@ -10,7 +10,7 @@ import pytest
 
 from tallystick import AccountId, ConfigurationError, MandateId, PrincipalId, Signer, SigningKey
 from tallystick.keys.keyfile import KeyFile, write_key_file
-from tallystick.texts.settings_files import checked
+from tallystick.texts.settings_files import validate_settings
 from tallystick_gateway import ApiKeys, Payer, Restrictions, Settings
 from tallystick_gateway.administration import copy_key, revoke_key
 from tallystick_gateway.api_keys import hash_of
@@ -170,7 +170,7 @@ def test_a_shared_spend_key_is_revoked_with_its_last_api_key(tmp_path):
 def test_a_provider_file_cannot_read_the_hubs_environment_or_disk(setting):
     ids = {"name": "lab", "principal": "0" * 32, "account": "0" * 32, "meter_key": "0" * 64}
     with pytest.raises(ConfigurationError, match="only the hub may set"):
-        checked(ProviderFile, ids | {"routes": {"m": ROUTE | setting}}, "file")
+        validate_settings(ProviderFile, ids | {"routes": {"m": ROUTE | setting}}, "file")
 
 
 def test_upstreams_inherit_no_secret_and_no_prices_of_another_provider(tmp_path):
@@ -211,7 +211,7 @@ def test_upstreams_inherit_no_secret_and_no_prices_of_another_provider(tmp_path)
 def test_an_invalid_hub_setting_is_named(tmp_path, change, field):
     given = {"directory": tmp_path, "unit": "USD", "account": "a", "routes": {"m": ROUTE}}
     with pytest.raises(ConfigurationError, match=field):
-        checked(Settings, given | change, "file")
+        validate_settings(Settings, given | change, "file")
 
 
 def test_a_provider_file_that_could_not_be_read_back_is_refused():
@@ -223,7 +223,7 @@ def test_a_provider_file_that_could_not_be_read_back_is_refused():
         ({"m": ROUTE | {"image_tokens": 10**6}}, "image_tokens"),
     ):
         with pytest.raises(ConfigurationError, match=problem):
-            checked(ProviderFile, ids | {"routes": routes}, "file")
+            validate_settings(ProviderFile, ids | {"routes": routes}, "file")
 
 
 def test_key_files_are_not_taken_from_a_running_gateway_of_an_earlier_release(tmp_path):

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from tallystick import ConfigurationError, MandateRow
-from tallystick.statements._expiries import DAY_NS, Expiry, of_mandate
+from tallystick.statements._expiries import DAY_NS, Expiry, mandate_expiry
 from tallystick.statements._restores import Restore, combine
 from tallystick.statements.commission import Position, Totals
 from tallystick_gateway import ApiKeys
@@ -65,7 +65,7 @@ def test_a_mandate_repeats_another_only_if_that_is_unambiguous(old, given, uses,
 )
 def test_a_mandate_is_due_30_days_ahead_or_in_its_last_quarter(days, day, used, is_due):
     row = mandate(0, expires_at_ns=days * DAY_NS, used=used)
-    assert bool(of_mandate(row, "It").problem(day * DAY_NS)) == is_due
+    assert bool(mandate_expiry(row, "It").problem(day * DAY_NS)) == is_due
 
 
 def test_findings_stay_bounded_but_keep_the_earliest_expiry():

@@ -19,7 +19,7 @@ from grpc import aio
 from tests.cluster.nodes import Nodes
 
 from tallystick.results import OUTCOME
-from tallystick_cluster.funded_principals import fresh_id, sealed
+from tallystick_cluster.funded_principals import fresh_id, sign_envelope
 from tallystick_cluster.random_transfers import UNDECIDED, Party, Traffic
 from tallystick_demo.acknowledgements import Acknowledgement, AcknowledgementLog
 from tallystick_ledger.codes import Code
@@ -78,7 +78,7 @@ class Arena:
         payee = second if payer is first else first
         record = Transfer(payer.account, payee.account, Amount(1)).encode(os.urandom(NONCE_BYTES))
         made = envelope_id or fresh_id()
-        return sealed(self.traffic.ledger_id, payer.key, made, record)
+        return sign_envelope(self.traffic.ledger_id, payer.key, made, record)
 
     def submit(self, message: bytes) -> wire.SubmitResponse:
         """Submits to the leader on a new connection."""
@@ -103,7 +103,7 @@ class Arena:
         code, _, _, first_sequence, timestamp_ns = OUTCOME.unpack_from(answer.outcomes)
         assert code in (Code.OK, Code.DUPLICATE)
         results = answer.results if any(answer.results) else b""
-        self.witness.tell(
+        self.witness.record(
             envelope, Acknowledgement(first_sequence, timestamp_ns, results), sent_after
         )
 

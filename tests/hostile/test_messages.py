@@ -9,7 +9,7 @@ import pytest
 from tests.hostile.arena import MIB, Arena, codes, status_of
 from tests.hostile.forgery import flipped, forged_message, spoilt
 
-from tallystick_cluster.funded_principals import fresh_id, sealed
+from tallystick_cluster.funded_principals import fresh_id, sign_envelope
 from tallystick_cluster.random_transfers import submitter
 from tallystick_ledger.codes import Code
 from tallystick_ledger.encoding.envelope import seal
@@ -138,7 +138,7 @@ def test_a_whole_message_again_costs_one_look_at_its_block(arena: Arena) -> None
 
 def test_another_ledgers_envelope(arena: Arena) -> None:
     payer = arena.traffic.parties[0]
-    foreign = sealed(LedgerId(os.urandom(32)), payer.key, fresh_id(), _tick())
+    foreign = sign_envelope(LedgerId(os.urandom(32)), payer.key, fresh_id(), _tick())
     answer = arena.submit(arena.payment() + foreign + arena.payment())
     assert codes(answer) == [Code.OK, Code.WRONG_LEDGER, Code.OK]
 
@@ -168,7 +168,7 @@ def test_times_that_cannot_be(arena: Arena) -> None:
 
 def test_an_unknown_key(arena: Arena) -> None:
     stranger = SigningKey(os.urandom(32))
-    unknown = sealed(arena.traffic.ledger_id, stranger, fresh_id(), _tick())
+    unknown = sign_envelope(arena.traffic.ledger_id, stranger, fresh_id(), _tick())
     answer = arena.submit(arena.payment() + unknown)
     assert codes(answer) == [Code.OK, Code.UNKNOWN_SIGNER]
 

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from tallystick_ledger.config.text_files import decode_text, tidy_lines
+from tallystick_ledger.config.text_files import decode_text, strip_lines
 from tallystick_ledger.errors import SavedTextError
 
 TEXT = 'ca = "zoë"\n\n# 李雷\nend\n'
@@ -73,6 +73,6 @@ def test_what_is_no_text_says_why_and_where(
 
 
 def test_lines_are_tidied() -> None:
-    assert tidy_lines("\n one \n \t\n— two\t\n\n \n") == "one\n\n— two\n"
-    assert tidy_lines("one") == "one\n"
-    assert tidy_lines(" \n") == ""
+    assert strip_lines("\n one \n \t\n— two\t\n\n \n") == "one\n\n— two\n"
+    assert strip_lines("one") == "one\n"
+    assert strip_lines(" \n") == ""

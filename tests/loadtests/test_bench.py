@@ -20,7 +20,7 @@ from typer.testing import CliRunner, Result
 
 from tallystick_cluster.manage import PID_FILE
 from tallystick_ledger.limits import BLOCK_HEADER_BYTES, MAX_RECORDS
-from tallystick_loadtests.baselines.baseline_interface import PeerName
+from tallystick_loadtests.baselines.baseline_interface import BaselineName
 from tallystick_loadtests.baselines.comparison import PEERS
 from tallystick_loadtests.bench import app
 from tallystick_loadtests.durability_check import ROCKS_DIRECTORY
@@ -90,14 +90,14 @@ def _entry_of(database: Database, digest: bytes) -> bytes:
 def test_what_was_acknowledged_is_found(lone: Session) -> None:
     assert len(lone.acknowledged.ids) > 10  # sent with the SDK
     assert len(lone.acknowledged.digests) > 10  # sent without it
-    assert lone.lost() == 0
+    assert lone.count_lost() == 0
 
 
 def test_an_entry_that_is_deleted_is_told_as_lost(lone: Session) -> None:
     database = _database(lone)
     del database.log[_entry_of(database, lone.acknowledged.digests[-1])]
     database.close()
-    assert lone.lost() == 1
+    assert lone.count_lost() == 1
 
 
 def test_an_entry_that_is_damaged_is_told_as_lost(lone: Session) -> None:
@@ -107,7 +107,7 @@ def test_an_entry_that_is_damaged_is_told_as_lost(lone: Session) -> None:
     payload[-1] ^= 1  # far from the header that the lookup uses
     database.log[key] = bytes(payload)
     database.close()
-    assert lone.lost() == 1
+    assert lone.count_lost() == 1
 
 
 def test_json_is_one_object_with_the_figures_of_the_run(run: Run) -> None:
@@ -230,7 +230,7 @@ def test_a_peer_runs_in_turn_with_the_ledger_or_says_what_to_install(
     )
     missing = ""
     try:
-        PEERS[PeerName(peer)](reachable)
+        PEERS[BaselineName(peer)](reachable)
     except PeerMissingError as error:
         missing = str(error)
     if missing:

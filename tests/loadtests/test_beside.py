@@ -232,4 +232,4 @@ def test_a_peers_own_variables_are_left_out(monkeypatch: pytest.MonkeyPatch) -> 
 
 
 def test_ratios_are_of_each_figure() -> None:
-    assert astuple(Figures(3.0, 2.0, 1.0).over(Figures(2.0, 2.0, 3.0))) == (1.5, 1.0, 0.333)
+    assert astuple(Figures(3.0, 2.0, 1.0).ratio_to(Figures(2.0, 2.0, 3.0))) == (1.5, 1.0, 0.333)

@@ -18,7 +18,7 @@ from tallystick_loadtests.resource_usage import directory_bytes
 from tallystick_loadtests.response_counts import Outcome, header_digests
 from tallystick_loadtests.swarm.directory import LoadDirectory
 from tallystick_loadtests.swarm.envelope_pool import Pool
-from tallystick_loadtests.swarm.report_statistics import requests_of
+from tallystick_loadtests.swarm.report_statistics import request_stats
 from tallystick_node.storage.disk_space import RESERVE_FILE
 from tallystick_proto.transport import wire
 
@@ -135,7 +135,7 @@ def test_locusts_statistics_are_read() -> None:
         "max_response_time": 91.237,
         "response_times": {"5": 60, "7": 39, "90": 1},
     }
-    found = requests_of([entry])["transfer"]
+    found = request_stats([entry])["transfer"]
     assert (found.requests, found.failures, found.per_s) == (100, 2, 25.0)
     assert found.latency_ms == {"p50": 5.0, "p99": 7.0, "max": 91.24}
 

@@ -5,7 +5,7 @@ from tests.ledger import test_members_file as members
 
 from tallystick_node.admin.audit import FileBlocks
 from tallystick_node.backups.files import Backup
-from tallystick_node.backups.writer import Writer
+from tallystick_node.backups.writer import BackupWriter
 
 
 class SignedLog:
@@ -25,15 +25,15 @@ class SignedLog:
                 record = members.authority(1, bytes([number + 1]) * 32)
                 self.checkpoints.append(ledger.send(members.OPERATORS[0], record).checkpoint)
 
-    def extend(self, writer: Writer, count: int) -> None:
+    def extend(self, writer: BackupWriter, count: int) -> None:
         """Extends a backup to `count` blocks, and commits them."""
         for block in self.blocks[writer.tree_size : count]:
             writer.add(block, b"")
-        writer.keep(self.checkpoints[count - 1])
+        writer.commit(self.checkpoints[count - 1])
 
     def blocks_in(self, backup: Backup) -> int:
         """Verifies a backup against this log, and returns its number of blocks."""
-        backup.read_back()
+        backup.verify_checksums()
         with backup.log() as joined:
             assert [*FileBlocks(joined)] == self.blocks[: backup.contents.tree.size]
         return backup.contents.tree.size

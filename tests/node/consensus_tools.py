@@ -1,6 +1,6 @@
 """Three in-memory consensus shells without clock, disk, thread or network.
 
-Blocks are only a header. The test decides whether they are valid by answering each `Check`.
+Blocks are only a header. The test decides whether they are valid by answering each `CheckBlocks`.
 """
 
 import struct
@@ -13,16 +13,16 @@ from tallystick_node.consensus.actions import (
     Action,
     Alarm,
     BadBlock,
-    Changed,
-    Check,
+    CheckBlocks,
     Commit,
     CommittedEntry,
-    Fetch,
+    FetchEntries,
+    FrameRejected,
     MayPropose,
     Persist,
     ReadReady,
-    Refused,
     Role,
+    RoleChanged,
     Send,
 )
 from tallystick_node.consensus.block_continuity import ChainTip
@@ -47,7 +47,7 @@ def after(payload: bytes) -> ChainTip:
     return ChainTip(first + records, timestamp_ns + records)
 
 
-def accept(check: Check) -> BadBlock | None:
+def accept(check: CheckBlocks) -> BadBlock | None:
     """The honest check: whether each block continues the previous one."""
     for job in check.jobs:
         _, _, _, timestamp_ns, first, _, _, filler = _HEADER.unpack_from(job.block)
@@ -70,12 +70,12 @@ class Shell:
         self.log: dict[int, LogEntry] = {}
         self.hard_state = HardState(0, 0, 0)
         self.committed: list[CommittedEntry] = []
-        self.checks: deque[Check] = deque()
+        self.checks: deque[CheckBlocks] = deque()
         self.unsynced: deque[Persist] = deque()
         self.alarms: list[Alarm] = []
-        self.refused: list[Refused] = []
+        self.refused: list[FrameRejected] = []
         self.reads: list[ReadReady] = []
-        self.changes: list[Changed | MayPropose] = []
+        self.changes: list[RoleChanged | MayPropose] = []
         self.hold_checks = False
         self.hold_syncs = False
         self.hold_applies = False
@@ -121,16 +121,16 @@ class Shell:
                 self.unsynced.append(action)
                 if not self.hold_syncs:
                     self.sync()
-            case Check():
+            case CheckBlocks():
                 self.checks.append(action)
                 if not self.hold_checks:
                     self.answer_check()
             case Commit(entries):
                 self.committed.extend(entries)
                 if not self.hold_applies:
-                    self.shell.applied(entries[-1].index)
-            case Fetch(low, high):
-                self.shell.fetched(low, [self.log[index] for index in range(low, high)])
+                    self.shell.on_applied(entries[-1].index)
+            case FetchEntries(low, high):
+                self.shell.on_fetched(low, [self.log[index] for index in range(low, high)])
             case _:
                 self._note(action)
 
@@ -138,11 +138,11 @@ class Shell:
         match action:
             case Alarm():
                 self.alarms.append(action)
-            case Refused():
+            case FrameRejected():
                 self.refused.append(action)
             case ReadReady():
                 self.reads.append(action)
-            case Changed() | MayPropose():
+            case RoleChanged() | MayPropose():
                 self.changes.append(action)
 
     def sync(self) -> None:
@@ -154,12 +154,12 @@ class Shell:
                     del self.log[index]
                 self.log[entry.index] = entry
             self.hard_state = work.hard_state or self.hard_state
-            self.shell.persisted(work.number)
+            self.shell.on_persisted(work.number)
 
-    def answer_check(self, verdict: Callable[[Check], BadBlock | None] = accept) -> None:
+    def answer_check(self, verdict: Callable[[CheckBlocks], BadBlock | None] = accept) -> None:
         """Answer the oldest check."""
         check = self.checks.popleft()
-        self.shell.checked(check.ticket, verdict(check))
+        self.shell.on_validated(check.ticket, verdict(check))
 
     @property
     def blocks(self) -> list[bytes]:
@@ -174,7 +174,7 @@ class Shell:
     def force(self, payload: bytes) -> None:
         """Proposes a block without the shell's checks, as a dishonest leader would."""
         self.shell._core.propose(payload)
-        self.shell._pump()
+        self.shell._drain_ready()
 
 
 class Net:
@@ -186,7 +186,7 @@ class Net:
         self.cut_off: set[int] = set()
         self.rejections = 0
         self.now_ns = START_NS
-        self.taken_until_ns = 0  # according to the peers
+        self.max_accepted_time_ns = 0  # according to the peers
         self.shells = {raft_id: Shell(self, raft_id) for raft_id in NODES}
 
     def __getitem__(self, raft_id: int) -> Shell:
@@ -207,7 +207,7 @@ class Net:
                 moved = True
 
     def deliver(self, sender: int, to: int, frame: bytes) -> None:
-        self.shells[to].shell.receive(sender, frame, self.now_ns, self.taken_until_ns)
+        self.shells[to].shell.receive(sender, frame, self.now_ns, self.max_accepted_time_ns)
 
     def tick(self, count: int = 1) -> None:
         for _ in range(count):

@@ -15,7 +15,7 @@ from tallystick_core import Kernel
 from tests.node.store_tools import OWNER, write_index
 
 from tallystick_node.applying.apply import apply_entry
-from tallystick_node.applying.history_index import History
+from tallystick_node.applying.history_index import HistoryIndex
 from tallystick_node.storage import Store
 from tallystick_node.storage.database import Database
 
@@ -23,14 +23,14 @@ CHUNK_RECORDS = 8
 BLOCKS_A_CHECKPOINT = 21
 
 
-def build(store: Store, genesis: bytes) -> History:
+def build(store: Store, genesis: bytes) -> HistoryIndex:
     """Applies the whole log with periodic index flushes, indexing only what is missing."""
     kernel = Kernel(genesis)
-    history = History(kernel, store, chunk_records=CHUNK_RECORDS)
+    history = HistoryIndex(kernel, store, chunk_records=CHUNK_RECORDS)
     for index, block in store.payloads(1, store.last_index + 1):
         applied = apply_entry(kernel, store, index, block)
         if applied is not None:
-            history.applied(applied.first_sequence + applied.record_count)
+            history.on_applied(applied.first_sequence + applied.record_count)
         if index % BLOCKS_A_CHECKPOINT == 0:
             write_index(history)
     write_index(history)

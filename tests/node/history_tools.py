@@ -17,7 +17,7 @@ from tallystick_cluster.layout import ClusterLayout
 from tallystick_ledger.ids import AccountId
 from tallystick_node import app
 from tallystick_node.app import Node
-from tallystick_node.applying.history_index import History
+from tallystick_node.applying.history_index import HistoryIndex
 from tallystick_node.config import NodeConfig
 from tallystick_node.peers.identity import NodeIdentity
 
@@ -44,8 +44,8 @@ class Market:
 async def node_at(home: Path) -> AsyncIterator[Node]:
     """Runs a single in-process node with chunks of `CHUNK_RECORDS` records."""
     with pytest.MonkeyPatch.context() as patch:
-        recover = functools.partial(app.recover, chunk_records=CHUNK_RECORDS)
-        patch.setattr(app, "recover", recover)
+        recover = functools.partial(app.rebuild_state, chunk_records=CHUNK_RECORDS)
+        patch.setattr(app, "rebuild_state", recover)
         # A metrics port would outlive the node and keep the next one from starting.
         config = NodeConfig.load(home).model_copy(update={"listen_metrics": None})
         node = Node(config, NodeIdentity.load(home, 1))
@@ -111,7 +111,7 @@ async def until_ended(client: AsyncClient, hold: bytes, signer: Signer) -> None:
 
 
 def searched(
-    history: History,
+    history: HistoryIndex,
     account: bytes,
     low: int,
     high: int,
@@ -135,7 +135,7 @@ def searched(
     return list(struct.unpack(f"<{count}Q", search.sequences))
 
 
-def finish_merges(history: History) -> None:
+def finish_merges(history: HistoryIndex) -> None:
     """Completes the merges that a closed index left for the next start."""
     while (merge := history._next_merge()) is not None:
         for _ in merge:

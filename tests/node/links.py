@@ -32,8 +32,8 @@ class Caller:
 
     async def open(self, peer: int, address: str) -> OutboundConnection:
         """Connects to a node's peer port without sending a hello."""
-        certificates = SimpleNamespace(dialling=lambda: self.context)
-        return await dial(certificates, peer, address, self.proofs.make(peer))
+        certificates = SimpleNamespace(for_outbound_peers=lambda: self.context)
+        return await dial(certificates, peer, address, self.proofs.create_proof(peer))
 
     async def refusal(
         self, peer: int, address: str, lane: bytes, hello: Hello | None, frames: list[bytes]
@@ -46,10 +46,10 @@ class Caller:
                     if hello is None:
                         link.send(b"nobody")
                     else:
-                        await link.greet(lane, hello)
+                        await link.exchange_hello(lane, hello)
                     for frame in frames:
                         link.send(frame)
-                    await link.until_ended()
+                    await link.run_until_closed()
                 finally:
                     link.close()
         except PeerRefusalError as error:

@@ -22,9 +22,9 @@ from typing import Any, Final
 from tests.node.history_tools import client_of, new_market, node_at
 
 from tallystick_cluster.layout import create_cluster
-from tallystick_node.app import Node, recover
+from tallystick_node.app import Node, rebuild_state
 from tallystick_node.applying.apply import apply_entry
-from tallystick_node.applying.segment_writer import Cutter
+from tallystick_node.applying.segment_writer import SegmentBuilder
 from tallystick_node.config import NodeConfig
 from tallystick_node.limits import SEGMENT_ENTRIES
 from tallystick_node.peers.identity import DATABASE_DIRECTORY, NodeIdentity
@@ -57,10 +57,10 @@ async def grow(home: Path, end: int, *, segment_entries: int = SEGMENT_ENTRIES) 
     """Repeats the last block until the log has `end` entries, and seals full segments."""
     identity = NodeIdentity.load(home, 1)
     store = Store.open(home / DATABASE_DIRECTORY, identity)
-    kernel, applied, history = recover(identity.genesis_bytes, store)
+    kernel, applied, history = rebuild_state(identity.genesis_bytes, store)
     block = bytearray(next(found for at in range(applied, 0, -1) if (found := store.payload(at))))
     term = store.recovered.hard_state.term
-    cutter = Cutter(store, segment_entries=segment_entries)
+    cutter = SegmentBuilder(store, segment_entries=segment_entries)
     while applied < end:
         status = kernel.status()
         sequence, time_ns = status.next_sequence, status.min_next_timestamp_ns
@@ -81,16 +81,16 @@ async def grow(home: Path, end: int, *, segment_entries: int = SEGMENT_ENTRIES) 
         for entry in entries:
             done = apply_entry(kernel, store, entry.index, entry.payload)
             if done is not None:
-                history.applied(done.first_sequence + done.record_count)
+                history.on_applied(done.first_sequence + done.record_count)
         applied = entries[-1].index
-        while cutter.seal_some(applied):
+        while cutter.write_next_batch(applied):
             pass
     cutter.close()
     written = asyncio.Event()
     history.flush(written.set)
     await history.stop()
-    store.note_applied(applied)
-    store.write_checkpoint(applied, kernel.snapshot().checkpoint(applied))
+    store.record_applied(applied)
+    store.write_snapshot(applied, kernel.snapshot().checkpoint(applied))
     store.close()
 
 

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from tallystick_core import Kernel, build_block
 
-from tallystick_cluster.funded_principals import fresh_id, sealed
+from tallystick_cluster.funded_principals import fresh_id, sign_envelope
 from tallystick_cluster.random_transfers import PARTIES, Party, Traffic
 from tallystick_ledger.genesis import Genesis, GenesisNode
 from tallystick_ledger.ids import AccountId, Amount, PrincipalId, UnitId, object_id
@@ -68,20 +68,20 @@ def make_world() -> World:
         ).encode(b"")
         for key, principal in zip(keys, principals, strict=True)
     )
-    apply(kernel, sealed(ledger_id, operator, registration, records), PARTIES)
+    apply(kernel, sign_envelope(ledger_id, operator, registration, records), PARTIES)
     unit_envelope = fresh_id()
     unit = UnitId(object_id(ledger_id, operator_id, unit_envelope, 0))
     record = encoded([Unit(symbol="TOK", exponent=0, issuer=principals[0])])
-    apply(kernel, sealed(ledger_id, operator, unit_envelope, record), 1)
+    apply(kernel, sign_envelope(ledger_id, operator, unit_envelope, record), 1)
     parties = []
     for key, principal in zip(keys, principals, strict=True):
         opening = fresh_id()
         account = AccountId(object_id(ledger_id, principal, opening, 0))
         record = encoded([Account(AccountOperation.OPEN, unit)])
-        apply(kernel, sealed(ledger_id, key, opening, record), 1)
+        apply(kernel, sign_envelope(ledger_id, key, opening, record), 1)
         parties.append(Party(key, principal, account))
     issues = encoded(Issue(unit, party.account, Amount(1 << 60)) for party in parties)
-    apply(kernel, sealed(ledger_id, keys[0], fresh_id(), issues), PARTIES)
+    apply(kernel, sign_envelope(ledger_id, keys[0], fresh_id(), issues), PARTIES)
     return World(kernel, genesis, Traffic(ledger_id, unit, tuple(parties)), operator)
 
 

@@ -20,7 +20,7 @@ from tallystick_ledger.ids import PublicKey, SequenceNumber, TimestampNs, new_en
 from tallystick_ledger.records.tick import Tick
 from tallystick_ledger.signing.keys import SigningKey
 from tallystick_node.config import NodeConfig, PeerAddress, RaftSettings
-from tallystick_node.consensus.block_continuity import block_place
+from tallystick_node.consensus.block_continuity import parse_block
 from tallystick_node.consensus.replica import ChainTip, CommittedEntry, Replica, Role
 from tallystick_node.environment import Environment
 from tallystick_node.metrics import NodeMetrics
@@ -82,7 +82,7 @@ class Node(Environment):
         self.committed = []
         for index, payload in store.payloads(1, store.commit_index + 1):
             self.committed.append(CommittedEntry(index, 0, payload))
-            place = block_place(payload)
+            place = parse_block(payload)
             tip = place.tip if place else tip
         self.store = store
         self.replica = Replica(
@@ -116,7 +116,7 @@ class Node(Environment):
 
     def _committed(self, entries: Sequence[CommittedEntry]) -> None:
         self.committed.extend(entries)
-        self.running.applied(entries[-1].index)
+        self.running.on_applied(entries[-1].index)
         self.cluster.notify()
 
     def _leading(self, *, leading: bool) -> None:
@@ -287,5 +287,5 @@ def force_propose(node: Node, payload: bytes) -> None:
     """Proposes directly to the core, skipping the shell's checks like a dishonest leader."""
     consensus = node.running._consensus
     consensus._core.propose(payload)
-    consensus._pump()
-    node.running._carry_out()
+    consensus._drain_ready()
+    node.running._run_actions()

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from rocksdict import DBCompressionType, Options
 
-from tallystick_node.applying.history_index import History
+from tallystick_node.applying.history_index import HistoryIndex
 from tallystick_node.storage import HardState, LogEntry, Store, database
 
 
@@ -46,7 +46,7 @@ def append(store: Store, entries: Sequence[LogEntry], commit: int = 0, term: int
     store.sync()
 
 
-def write_index(history: History) -> None:
+def write_index(history: HistoryIndex) -> None:
     """Flushes the history index's pending data."""
     written = threading.Event()
     history.flush(written.set)

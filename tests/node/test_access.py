@@ -31,17 +31,17 @@ def key_row(
 
 @pytest.mark.parametrize("scope", list(Scope))
 def test_a_reader_is_what_the_key_row_says(scope: Scope) -> None:
-    assert access.reader_of(KEY, key_row(scope), 10) == Reader(ALICE, scope)
+    assert access.look_up_reader(KEY, key_row(scope), 10) == Reader(ALICE, scope)
 
 
 def test_a_key_that_is_not_there_revoked_or_over_is_nobody() -> None:
     with pytest.raises(UnauthenticatedError, match="not registered"):
-        access.reader_of(KEY, None, 10)
+        access.look_up_reader(KEY, None, 10)
     with pytest.raises(UnauthenticatedError, match="revoked"):
-        access.reader_of(KEY, key_row(revoked=True), 10)
+        access.look_up_reader(KEY, key_row(revoked=True), 10)
     with pytest.raises(UnauthenticatedError, match=r"the key .* has expired"):
-        access.reader_of(KEY, key_row(until_ns=10), 10)
-    assert access.reader_of(KEY, key_row(until_ns=11), 10).principal == ALICE
+        access.look_up_reader(KEY, key_row(until_ns=10), 10)
+    assert access.look_up_reader(KEY, key_row(until_ns=11), 10).principal == ALICE
 
 
 @pytest.mark.parametrize("scope", list(Scope))

@@ -35,7 +35,7 @@ from tallystick_node.clients.ledger_service import LedgerService
 from tallystick_node.clients.rows_service import RowService
 from tallystick_node.reading.history_pages import HistoryReads, Page
 from tallystick_node.reading.reads import FoundEnvelope, Reads
-from tallystick_node.reading.shared_threads import SharedThreads
+from tallystick_node.reading.shared_threads import FairThreadPool
 from tallystick_node.reading.state_digest import StateDigests
 from tallystick_proto.transport import wire
 from tallystick_proto.v1 import ledger_pb2 as pb
@@ -229,7 +229,7 @@ class AccessMachine(RuleBasedStateMachine):
             status=status,
             max_lifetime_ns=MAX_LIFETIME_NS,
             digests=StateDigests(engine.kernel, status),
-            lookups=SharedThreads(1, "envelopes"),
+            lookups=FairThreadPool(1, "envelopes"),
             nodes=bytes,
         )
         rows = RowService(
@@ -485,13 +485,13 @@ WANTED = (
 
 def ever_good(_key: PublicKey, row: bytes | None, _now_ns: int) -> access.Reader:
     """A planted fault that ignores a key's status and expiry."""
-    return access.reader_of(_key, None if row is None else row[:50] + b"\1\0" + row[52:], 0)
+    return access.look_up_reader(_key, None if row is None else row[:50] + b"\1\0" + row[52:], 0)
 
 
-WHOSE: Final = access.Sight._whose
+WHOSE: Final = access.ReaderView._principal_filter
 
 
-def sees_all(sight: access.Sight, table: Table) -> None:
+def sees_all(sight: access.ReaderView, table: Table) -> None:
     """A planted fault that shows all rows of a table to anyone who may read some."""
     WHOSE(sight, table)
 
@@ -503,13 +503,13 @@ def ever_fresh(_token: ReadToken, _now_ns: int) -> None:
 @pytest.mark.parametrize(
     ("place", "name", "fault", "match"),
     [
-        (gates, "reader_of", ever_good, "not StatusCode.UNAUTHENTICATED"),
+        (gates, "look_up_reader", ever_good, "not StatusCode.UNAUTHENTICATED"),
         (ReadToken, "check_time", ever_fresh, "not StatusCode.UNAUTHENTICATED"),
-        (gates, "signature_holds", lambda *_: True, "not StatusCode.UNAUTHENTICATED"),
+        (gates, "signature_is_valid", lambda *_: True, "not StatusCode.UNAUTHENTICATED"),
         (access, "_OF_ACCOUNTS", frozenset(Scope), "not StatusCode.PERMISSION_DENIED"),
-        (access.Sight, "_whose", sees_all, "(GetAccounts|GetHolds|ListRecords): "),
+        (access.ReaderView, "_principal_filter", sees_all, "(GetAccounts|GetHolds|ListRecords): "),
         (access, "may_read_envelope", lambda *_: True, "GetEnvelope: "),
-        (access.Sight, "has_account", lambda *_: True, "ListRecords: "),
+        (access.ReaderView, "has_account", lambda *_: True, "ListRecords: "),
     ],
 )
 def test_a_hole_is_noticed(

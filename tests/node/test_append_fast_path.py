@@ -7,7 +7,7 @@ import pytest
 from tests.node.consensus_tools import BAD, NODES, Net, Shell, accept, block
 from tests.node.test_consensus import _frame
 
-from tallystick_node.consensus.actions import BlockJob, Check
+from tallystick_node.consensus.actions import BlockJob, CheckBlocks
 from tallystick_node.consensus.stale_replica import StaleReplicaGuard
 
 
@@ -38,7 +38,7 @@ class World:
 
     def offer(self, frame: bytes, peer: Shell | None = None) -> bool:
         def passes(job: BlockJob) -> bool:
-            return accept(Check(0, (job,))) is None
+            return accept(CheckBlocks(0, (job,))) is None
 
         raft_id = (peer or self.leader).raft_id
         return self.follower.shell.receive_fast_path(raft_id, frame, self.net.now_ns, passes)

@@ -16,7 +16,7 @@ from tallystick_cluster.layout import create_cluster
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.limits import BLOCK_HEADER_BYTES
 from tallystick_ledger.proofs.checkpoints import Checkpoint
-from tallystick_node.admin.audit import Audited, AuditError, FileBlocks, audit, write_log
+from tallystick_node.admin.audit import AuditError, AuditResult, FileBlocks, audit, write_log
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -31,7 +31,7 @@ class Ledger:
     tree_root: bytes
     state_digest: bytes
 
-    def audited(self, log: bytes | None = None, **options: object) -> Audited:
+    def audited(self, log: bytes | None = None, **options: object) -> AuditResult:
         file = io.BufferedReader(io.BytesIO(self.log if log is None else log))
         wanted = {"signed": self.signed} | options
         return audit(self.genesis, FileBlocks(file), **wanted)  # type: ignore[arg-type]

@@ -12,7 +12,7 @@ from tallystick_ledger.ids import PublicKey
 from tallystick_node.errors import AuditLogError
 from tallystick_node.reading import audit_log as read_trail
 from tallystick_node.reading.audit_log import AuditLog
-from tallystick_node.storage.audit_log import AuditLogFile, AuditRead, Wanted
+from tallystick_node.storage.audit_log import AuditLogFile, AuditLogQuery, AuditRead
 
 KEY, OTHER_KEY = PublicKey(b"K" * 32), PublicKey(b"O" * 32)
 ALICE, BOB = b"A" * 16, b"B" * 16
@@ -22,7 +22,7 @@ def read(at_ns: int, *concerned: bytes, key: PublicKey = KEY, more: bool = False
     return AuditRead(at_ns, key, "GetAccounts", "ids=…", b"".join(concerned), more, True)
 
 
-def times(file: AuditLogFile, wanted: Wanted) -> list[int]:
+def times(file: AuditLogFile, wanted: AuditLogQuery) -> list[int]:
     return [each.at_ns for each in file.page(wanted).reads]
 
 
@@ -33,13 +33,13 @@ def test_reads_are_found_by_whom_they_concern_by_key_and_by_time(tmp_path: Path)
     file.append([read(50, ALICE, key=OTHER_KEY)])
     file.close()
     file = AuditLogFile(path, 99)  # as after a restart
-    assert times(file, Wanted()) == [50, 40, 30, 20, 10]
-    assert times(file, Wanted(about=ALICE)) == [50, 40, 20, 10]  # 40 may have been about her
-    assert times(file, Wanted(about=ALICE, key=KEY, oldest_first=True)) == [10, 20, 40]
-    assert times(file, Wanted(since_ns=20, until_ns=40)) == [30, 20]
-    newest = file.page(Wanted(limit=2))
-    assert times(file, Wanted(behind=newest.reads[-1].number)) == [30, 20, 10]
-    assert times(file, Wanted(behind=2, oldest_first=True)) == [30, 40, 50]
+    assert times(file, AuditLogQuery()) == [50, 40, 30, 20, 10]
+    assert times(file, AuditLogQuery(about=ALICE)) == [50, 40, 20, 10]  # 40 may have been about her
+    assert times(file, AuditLogQuery(about=ALICE, key=KEY, oldest_first=True)) == [10, 20, 40]
+    assert times(file, AuditLogQuery(since_ns=20, until_ns=40)) == [30, 20]
+    newest = file.page(AuditLogQuery(limit=2))
+    assert times(file, AuditLogQuery(behind=newest.reads[-1].number)) == [30, 20, 10]
+    assert times(file, AuditLogQuery(behind=2, oldest_first=True)) == [30, 40, 50]
     assert newest.complete_since_ns == 5
     assert newest.reads[1].concerned == BOB
     assert path.stat().st_mode & 0o077 == 0
@@ -49,7 +49,7 @@ def test_the_oldest_reads_go_and_the_trail_says_so(tmp_path: Path) -> None:
     file = AuditLogFile(tmp_path / "reads.sqlite", 0, max_bytes=200_000)
     for start in range(0, 5_000, 100):
         file.append([read(start + each, ALICE) for each in range(100)])
-    page = file.page(Wanted(oldest_first=True, limit=10_000))
+    page = file.page(AuditLogQuery(oldest_first=True, limit=10_000))
     kept = [each.at_ns for each in page.reads]
     assert kept == [*range(kept[0], 5_000)]
     assert 500 < len(kept) < 4_000
@@ -77,23 +77,23 @@ async def trail(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterato
 
 async def test_a_page_has_every_read_that_was_noted_before(trail: AuditLog) -> None:
     for at_ns in range(50):
-        trail.note(read(at_ns))
-        assert len((await trail.page(Wanted())).reads) == at_ns + 1
+        trail.append(read(at_ns))
+        assert len((await trail.page(AuditLogQuery())).reads) == at_ns + 1
 
 
 @pytest.mark.parametrize("oldest_first", [False, True])
 async def test_the_largest_page_token_does_not_stop_the_node(trail, oldest_first):
-    trail.note(read(1))
-    page = await trail.page(Wanted(behind=2**64 - 1, oldest_first=oldest_first))
+    trail.append(read(1))
+    page = await trail.page(AuditLogQuery(behind=2**64 - 1, oldest_first=oldest_first))
     assert len(page.reads) == (0 if oldest_first else 1)
 
 
 async def test_what_is_queued_is_written_at_the_end(tmp_path: Path) -> None:
     trail = AuditLog(tmp_path / "reads.sqlite", Disk())
     for at_ns in range(50):
-        trail.note(read(at_ns))
+        trail.append(read(at_ns))
     await trail.stop()
-    assert len(times(AuditLogFile(tmp_path / "reads.sqlite", 0), Wanted())) == 50
+    assert len(times(AuditLogFile(tmp_path / "reads.sqlite", 0), AuditLogQuery())) == 50
 
 
 async def test_nothing_is_noted_without_room(tmp_path: Path) -> None:
@@ -101,9 +101,9 @@ async def test_nothing_is_noted_without_room(tmp_path: Path) -> None:
     trail = AuditLog(tmp_path / "reads.sqlite", disk)
     disk.has_room = False
     with pytest.raises(AuditLogError, match="its disk is full; try another node"):
-        trail.note(read(1))
+        trail.append(read(1))
     disk.has_room = True
-    trail.note(read(2))
+    trail.append(read(2))
     await trail.stop()
 
 
@@ -115,17 +115,17 @@ async def test_a_file_that_fails_gets_what_it_missed_once_it_works(
 
     with monkeypatch.context() as broken:
         broken.setattr(AuditLogFile, "append", fail)
-        trail.note(read(1))
-        await trail.page(Wanted())
+        trail.append(read(1))
+        await trail.page(AuditLogQuery())
         with pytest.raises(AuditLogError, match="disk is full"):
-            trail.note(read(2))
+            trail.append(read(2))
     while True:
         try:
-            trail.note(read(3))
+            trail.append(read(3))
             break
         except AuditLogError:
             await asyncio.sleep(0.01)
-    found = await trail.page(Wanted(oldest_first=True))
+    found = await trail.page(AuditLogQuery(oldest_first=True))
     assert [each.at_ns for each in found.reads] == [1, 3]
 
 
@@ -133,8 +133,8 @@ async def test_a_damaged_file_is_set_aside(tmp_path: Path) -> None:
     path = tmp_path / "reads.sqlite"
     path.write_bytes(b"no database" * 1_000)
     trail = AuditLog(path, Disk())
-    assert (await trail.page(Wanted())).complete_since_ns > 0
-    trail.note(read(1))
+    assert (await trail.page(AuditLogQuery())).complete_since_ns > 0
+    trail.append(read(1))
     await trail.stop()
-    assert times(AuditLogFile(path, 0), Wanted()) == [1]
+    assert times(AuditLogFile(path, 0), AuditLogQuery()) == [1]
     assert (tmp_path / "reads.sqlite.damaged").read_bytes().startswith(b"no database")

@@ -18,7 +18,7 @@ from tallystick_admin.backup_repair import repair
 from tallystick_ledger.genesis import Genesis
 from tallystick_node.admin.audit import FileBlocks
 from tallystick_node.backups.files import Backup, BackupError, DamagedBackupError
-from tallystick_node.backups.writer import Writer
+from tallystick_node.backups.writer import BackupWriter
 from tallystick_node.throttle import Throttle
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
@@ -44,16 +44,16 @@ async def test_full_files_wait_for_the_next_proved_change(
     ledger.invite(4)
     step = ledger.step(members.LEARNER, 4, 1, (1, 2))
     backup = Backup.create(tmp_path / "backup", ledger.genesis)
-    writer = Writer(backup, part_bytes=1)
-    writer.use_proofs([step])
+    writer = BackupWriter(backup, part_bytes=1)
+    writer.import_proofs([step])
     writer.add(blocks[0], b"")
     assert (writer.is_full, writer.proof) == (False, None)
     writer.add(blocks[1], b"")
     assert (writer.is_full, writer.proof) == (True, step.checkpoint)
-    writer.keep(step.checkpoint)
+    writer.commit(step.checkpoint)
     writer.close()
     assert [each.size_bytes for each in backup.contents.parts] == [*map(len, blocks)]
-    backup.read_back()
+    backup.verify_checksums()
 
 
 async def test_a_new_volume_counts_as_empty(tmp_path: Path) -> None:
@@ -76,7 +76,7 @@ async def test_damage_is_located_and_repaired(world: World, tmp_path: Path) -> N
     (tmp_path / last.name).unlink()
     start = block_header(two).first_sequence
     with pytest.raises(DamagedBackupError, match=rf"starts at record {start}\. .*--repair"):
-        backup.read_back()
+        backup.verify_checksums()
 
     def work(*, is_honest: bool) -> list[str]:
         with reading(world, world.auditor) as client, pytest.MonkeyPatch.context() as patch:

@@ -13,20 +13,20 @@ import pytest
 from tests.node.backup_tools import SignedLog
 
 from tallystick import InvalidArgument
-from tallystick_admin.backup_locations import storage_at
-from tallystick_admin.commands.backup import _take_members_file
+from tallystick_admin.backup_locations import open_storage
+from tallystick_admin.commands.backup import _adopt_members_file
 from tallystick_ledger.governance.members_file import file_name
 from tallystick_node.backups.files import CONTENTS_FILE, Backup, DamagedBackupError
 from tallystick_node.backups.log_files import (
     CHUNK_BYTES,
     Appender,
     JoinedFiles,
+    LogFileEntry,
     LogFileError,
-    Part,
     verify,
 )
-from tallystick_node.backups.storage import Directory
-from tallystick_node.backups.writer import Writer
+from tallystick_node.backups.storage import DirectoryStorage
+from tallystick_node.backups.writer import BackupWriter
 from tallystick_node.storage.damage_reports import DamageReports
 
 
@@ -36,15 +36,15 @@ def log() -> SignedLog:
 
 
 def extend(log: SignedLog, backup: Backup, count: int) -> None:
-    with closing(Writer(backup)) as writer:
+    with closing(BackupWriter(backup)) as writer:
         log.extend(writer, count)
 
 
 def test_files_of_many_chunks_are_read_in_any_order(tmp_path: Path) -> None:
-    chance, storage, parts = random.Random(1), Directory(tmp_path), []
+    chance, storage, parts = random.Random(1), DirectoryStorage(tmp_path), []
     piece = chance.randbytes(CHUNK_BYTES).hex().encode() + b"end"
     for first, is_compressed in enumerate((True, False, True), 1):
-        part = Part(first, 0, "", is_compressed)
+        part = LogFileEntry(first, 0, "", is_compressed)
         with storage.edit(part.name, is_new=True) as file:
             appender = Appender(file, part)
             appender.write(piece)
@@ -61,16 +61,16 @@ def test_files_of_many_chunks_are_read_in_any_order(tmp_path: Path) -> None:
 
 def test_an_oversized_chunk_is_not_decompressed() -> None:
     zeros = bytes(2 * CHUNK_BYTES)
-    part = Part(1, len(zeros), hashlib.sha256(zeros).hexdigest(), gzip=True)
+    part = LogFileEntry(1, len(zeros), hashlib.sha256(zeros).hexdigest(), gzip=True)
     with pytest.raises(LogFileError, match="too large"):
         verify(io.BytesIO(gzip.compress(zeros)), part)
 
 
 def test_a_chunk_cannot_change_between_two_reads(tmp_path: Path) -> None:
-    part = Part(1, 4, "", gzip=False)
+    part = LogFileEntry(1, 4, "", gzip=False)
     (path := tmp_path / part.name).parent.mkdir()
     path.write_bytes(b"real")
-    with closing(JoinedFiles(Directory(tmp_path), [part])) as joined:
+    with closing(JoinedFiles(DirectoryStorage(tmp_path), [part])) as joined:
         assert joined.read(4) == b"real"
         joined.close()
         path.write_bytes(b"fake")
@@ -81,7 +81,7 @@ def test_a_chunk_cannot_change_between_two_reads(tmp_path: Path) -> None:
 def test_a_missing_full_file_is_noticed(
     log: SignedLog, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(Directory, "part_bytes", 1)
+    monkeypatch.setattr(DirectoryStorage, "part_bytes", 1)
     backup = Backup.create(tmp_path, log.genesis)
     for count in (1, 2):
         extend(log, backup, count)
@@ -98,8 +98,8 @@ def test_damaged_members_files_do_not_stop_a_backup_from_a_node(
     backup, writer = Backup.create(tmp_path / "backup", log.genesis), Mock()
     for each in (tmp_path, tmp_path / "backup"):
         (each / file_name(log.genesis.ledger_id)).write_text("{")
-    _take_members_file(tmp_path, backup, writer)
-    writer.use_proofs.assert_called_once_with(())
+    _adopt_members_file(tmp_path, backup, writer)
+    writer.import_proofs.assert_called_once_with(())
 
 
 def test_waiting_for_a_repair_starts_an_attempt() -> None:
@@ -132,7 +132,7 @@ def test_a_run_keeps_what_another_committed_before_it_got_the_lock(
     extend(log, Backup.create(tmp_path, log.genesis), 1)
     slow = Backup(tmp_path)
     extend(log, Backup(tmp_path), 3)
-    Writer(slow).close()
+    BackupWriter(slow).close()
     assert log.blocks_in(Backup(tmp_path)) == 3
 
 
@@ -156,4 +156,4 @@ def test_the_log_cannot_be_swapped_after_it_was_verified(log: SignedLog, tmp_pat
 )
 def test_a_mistyped_url_is_not_taken_for_a_directory(location: str) -> None:
     with pytest.raises(InvalidArgument, match="Expected a directory or s3://BUCKET/PREFIX"):
-        storage_at(location)
+        open_storage(location)

@@ -41,12 +41,12 @@ from tallystick_ledger.proofs.signed_notes import Note
 from tallystick_ledger.records import Scope
 from tallystick_node.admin.audit import AuditError, FileBlocks, audit
 from tallystick_node.app import Node
-from tallystick_node.applying.segment_writer import Cutter
+from tallystick_node.applying.segment_writer import SegmentBuilder
 from tallystick_node.backups.files import CONTENTS_FILE, Backup, BackupError
-from tallystick_node.backups.log_files import Part
-from tallystick_node.backups.restore import check_directory, make_node
+from tallystick_node.backups.log_files import LogFileEntry
+from tallystick_node.backups.restore import check_directory, restore_node
 from tallystick_node.backups.storage import StorageError
-from tallystick_node.backups.writer import Writer
+from tallystick_node.backups.writer import BackupWriter
 from tallystick_node.config import CONFIG_FILE, NodeConfig
 from tallystick_node.errors import AlreadyInitialisedError, NotInitialisedError
 from tallystick_node.peers.identity import (
@@ -90,7 +90,7 @@ async def run(
     """Runs a backup in a thread, as the command would. `spoil` alters the node's responses."""
 
     def work() -> list[str]:
-        writer = Writer(backup, part_bytes=part_bytes)
+        writer = BackupWriter(backup, part_bytes=part_bytes)
         try:
             with (
                 reading(world, key or world.auditor) as client,
@@ -118,9 +118,9 @@ async def pay(world: World, count: int = 1, amount: int = 1) -> None:
 
 def audited(backup: Backup) -> bytes:
     """Replays the backup and returns the state digest."""
-    signed = backup.signed()
+    signed = backup.signed_checkpoint()
     assert signed is not None
-    backup.read_back()
+    backup.verify_checksums()
     with backup.log() as log:
         tree = signed.checkpoint
         return audit(backup.genesis, FileBlocks(log), signed={tree.size: tree.root}).state_digest
@@ -151,10 +151,10 @@ async def test_a_second_run_copies_only_what_is_new(world: World, backup: Backup
 async def test_old_log_is_copied_from_its_segments(world: World, backup: Backup) -> None:
     await pay(world, 5)
     await world.node.applier._sealer.stop()  # it would write the same file
-    store, cutter = world.node.store, Cutter(world.node.store, segment_entries=4)
-    while await asyncio.to_thread(cutter.seal_some, world.node.reads.applied_index):
+    store, cutter = world.node.store, SegmentBuilder(world.node.store, segment_entries=4)
+    while await asyncio.to_thread(cutter.write_next_batch, world.node.reads.applied_index):
         pass
-    assert store.open_from > 4
+    assert store.first_unsealed_index > 4
     await run(world, backup)
     assert audited(backup) == world.node.kernel.state_digest()
 
@@ -200,9 +200,9 @@ async def test_another_node_helps_out(
         pages += 1
         return page if pages > 1 else page[1:]
 
-    survey = backing_up._survey
+    survey = backing_up._probe_nodes
     monkeypatch.setattr(
-        backing_up, "_survey", lambda *given: ([endpoint, endpoint], survey(*given)[1])
+        backing_up, "_probe_nodes", lambda *given: ([endpoint, endpoint], survey(*given)[1])
     )
     (complaint,) = await run(world, backup, spoil=once)
     assert complaint.startswith(f"{endpoint}: invalid block at record 1")
@@ -235,9 +235,9 @@ async def test_damage_is_found_and_stops_the_next_run(world: World, backup: Back
         else:
             path.write_bytes(damaged)
         with pytest.raises(BackupError, match=r"corrupt|truncated|failed to read"):
-            backup.read_back()
+            backup.verify_checksums()
         with pytest.raises(BackupError, match=r"corrupt|truncated|failed to read"):
-            Writer(backup)
+            BackupWriter(backup)
 
 
 async def test_who_edits_a_back_up_and_its_hashes_is_found_out(
@@ -251,17 +251,19 @@ async def test_who_edits_a_back_up_and_its_hashes_is_found_out(
         blocks = [*FileBlocks(log)]
     shorter = b"".join(blocks[:-1])
     (backup.storage.path / part.name).write_bytes(gzip.compress(shorter))
-    hashed = Part(part.first_sequence, len(shorter), hashlib.sha256(shorter).hexdigest(), gzip=True)
+    hashed = LogFileEntry(
+        part.first_sequence, len(shorter), hashlib.sha256(shorter).hexdigest(), gzip=True
+    )
     edited = replace(backup.contents, parts=(hashed,))
     (backup.storage.path / CONTENTS_FILE).write_bytes(edited.encode())
     found = Backup(backup.storage.path)
-    found.read_back()
+    found.verify_checksums()
     with pytest.raises(AuditError, match="this log is shorter"):
         audited(found)
     edited = replace(edited, tree=Frontier().extended([bytes(32)] * (edited.tree.size - 1)))
     (backup.storage.path / CONTENTS_FILE).write_bytes(edited.encode())
     with pytest.raises(BackupError, match="does not match the checkpoint that nodes signed"):
-        Backup(backup.storage.path).signed()
+        Backup(backup.storage.path).signed_checkpoint()
 
 
 @pytest.mark.parametrize(
@@ -299,7 +301,7 @@ async def test_nodes_that_join_are_signed_for_by_those_before(
 
     monkeypatch.setattr(members.block, "build", built)
     backup = Backup.create(tmp_path / "backup", ledger.genesis)
-    writer = Writer(backup)
+    writer = BackupWriter(backup)
     ledger.invite(4)
     writer.add(blocks[-1], b"")
     assert not writer.is_full
@@ -307,30 +309,30 @@ async def test_nodes_that_join_are_signed_for_by_those_before(
     writer.add(blocks[-1], b"")
     assert writer.is_full
     with pytest.raises(BackupError, match="no node of the ledger has signed"):
-        writer.keep(ledger.checkpoint((4,)))
-    writer.keep(ledger.checkpoint((1, 2)))
+        writer.commit(ledger.checkpoint((4,)))
+    writer.commit(ledger.checkpoint((1, 2)))
     assert not writer.is_full
     ledger.step(members.VOTER, 4, 2, (1, 2, 3))
     writer.add(blocks[-1], b"")
-    writer.keep(ledger.checkpoint((2, 3)))
+    writer.commit(ledger.checkpoint((2, 3)))
     writer.close()
     again = Backup(backup.storage.path)
-    signed = again.signed()
+    signed = again.signed_checkpoint()
     assert signed is not None
     assert (signed.cosigners, signed.node_count) == ({2, 3}, 3)
-    writer = Writer(again)
+    writer = BackupWriter(again)
     assert writer.membership.voters == {1, 2, 3, 4}
-    writer.keep(ledger.checkpoint((3, 4)))
+    writer.commit(ledger.checkpoint((3, 4)))
     writer.close()
-    assert Backup(backup.storage.path).signed() != signed
+    assert Backup(backup.storage.path).signed_checkpoint() != signed
 
 
 async def test_one_process_at_a_time_writes_a_back_up(backup: Backup) -> None:
-    writer = Writer(backup)
+    writer = BackupWriter(backup)
     with pytest.raises(StorageError, match="another process"):
-        Writer(backup)
+        BackupWriter(backup)
     writer.close()
-    Writer(backup).close()
+    BackupWriter(backup).close()
 
 
 async def test_a_full_directory_is_no_new_back_up(backup: Backup) -> None:
@@ -471,9 +473,9 @@ async def test_a_node_that_is_made_from_it_has_the_same_ledger(
     await run(world, backup)
     home = kept(world, tmp_path / "node-1")
     check_directory(home, backup, 1)
-    make_node(home, backup, 1, [decided(world.operator, backup)])
+    restore_node(home, backup, 1, [decided(world.operator, backup)])
     identity = NodeIdentity.load(home, 1)
-    assert identity.lineage != identity.ledger_id == world.ledger_id
+    assert identity.restore_epoch != identity.ledger_id == world.ledger_id
     with pytest.raises(AlreadyInitialisedError, match="may have acknowledged entries"):
         check_directory(home, backup, 1)
     client, peer = free_addresses(2)
@@ -498,12 +500,12 @@ async def test_half_a_node_does_not_start_and_is_made_again(
         raise KeyboardInterrupt
 
     with pytest.raises(KeyboardInterrupt):
-        make_node(home, backup, 1, [decided(world.operator, backup)], power_cut)
+        restore_node(home, backup, 1, [decided(world.operator, backup)], power_cut)
     assert (home / DATABASE_DIRECTORY).exists()
     with pytest.raises(NotInitialisedError):
         NodeIdentity.load(home, 1)
     check_directory(home, backup, 1)
-    make_node(home, backup, 1, [decided(world.operator, backup)])
+    restore_node(home, backup, 1, [decided(world.operator, backup)])
     assert NodeIdentity.load(home, 1).restorations
 
 

@@ -31,7 +31,7 @@ class SlowNet(Net):
         if to != self.slow or RaftCore.peek(frame).msg_type != RaftMessageType.APPEND:
             super().deliver(sender, to, frame)
         elif sum(len(each) for _, each in self.queue) + len(frame) > QUEUE_BYTES:
-            self[sender].shell.unreachable(to)
+            self[sender].shell.on_unreachable(to)
         else:
             self.queue.append((sender, frame))
             self.sent_bytes += len(frame)
@@ -62,7 +62,7 @@ def test_a_slow_follower_is_sent_at_most_twice_the_log(
     follower = net.others(leader)[0]
     net.cut_off = {follower.raft_id}
     grow(leader, blocks)
-    leader.shell.unreachable(follower.raft_id)
+    leader.shell.on_unreachable(follower.raft_id)
     net.cut_off, net.slow = set(), follower.raft_id
     for tick in range(1, 5_000):
         net.tick()
@@ -73,7 +73,7 @@ def test_a_slow_follower_is_sent_at_most_twice_the_log(
             net.sent_bytes -= sum(len(frame) for _, frame in net.queue)
             net.queue.clear()
             if trouble == "reconnection":
-                leader.shell.unreachable(follower.raft_id)
+                leader.shell.on_unreachable(follower.raft_id)
         if follower.blocks == leader.blocks:
             break
     assert net.sent_bytes <= 2 * sum(map(len, leader.blocks))
@@ -99,9 +99,9 @@ def test_a_trimmed_append_names_the_entry_before_it() -> None:
     assert sent.trim(2, whole) == append(4, (3, 12), entries[2])
     assert sent.trim(2, whole) == append(4, (4, 13))
     assert sent.trim(3, whole) == whole
-    sent.rejected(2, 99)
+    sent.on_rejected(2, 99)
     assert sent.trim(2, whole) == append(4, (4, 13))
-    sent.rejected(2, 13)
+    sent.on_rejected(2, 13)
     assert sent.trim(2, whole) == whole
     next_term = append(5, (1, 10), *entries)
     assert sent.trim(2, next_term) == next_term

@@ -15,10 +15,10 @@ from cryptography.hazmat.primitives.serialization import Encoding
 from tests.node.test_joining import AUTHORITY, INVITATION, PLACE
 
 from tallystick_admin.certificates import Nodes
-from tallystick_admin.commands.join import _make
+from tallystick_admin.commands.join import _init_node
 from tallystick_cluster import pki
 from tallystick_cluster.errors import ClusterError
-from tallystick_node.admin.key_backup import keep, keep_of
+from tallystick_node.admin.key_backup import back_up_keys, key_backup_path
 from tallystick_node.clients.certificates_service import CertificatesService
 from tallystick_node.directory_sync import replace_file
 from tallystick_node.peers.certificate_updates import CertificateUpdates
@@ -40,7 +40,7 @@ def now_ns() -> int:
 @pytest.fixture
 def identity(tmp_path: Path, now_ns: int) -> NodeIdentity:
     directory = tmp_path / "node-4"
-    asked = _make(INVITATION, directory, PLACE).certificate
+    asked = _init_node(INVITATION, directory, PLACE).certificate
     first = pki.grant_certificate(AUTHORITY, 4, asked, now_ns=now_ns, names=HOSTS)
     replace_file(directory / "identity" / "node.pem", first)
     return NodeIdentity.load(directory, 4)
@@ -57,9 +57,9 @@ def hash_of(pem: bytes) -> bytes:
 def test_a_newer_certificate_for_the_same_key_is_taken(identity: NodeIdentity, now_ns: int) -> None:
     newer = pki.replace_certificate(AUTHORITY, identity.certificate_pem, 4, now_ns=now_ns + DAY_NS)
     offers = CertificateUpdates(identity)
-    assert offers.take([der(newer), der(newer)], ()) == 2
+    assert offers.install([der(newer), der(newer)], ()) == 2
     assert current_certificate(identity) == newer
-    assert offers.take([der(identity.certificate_pem)], ()) == 0  # no downgrade
+    assert offers.install([der(identity.certificate_pem)], ()) == 0  # no downgrade
 
 
 @pytest.mark.parametrize(
@@ -78,9 +78,9 @@ def test_a_newer_certificate_for_the_same_key_is_taken(identity: NodeIdentity, n
 def test_a_stranger_changes_nothing(
     identity: NodeIdentity, now_ns: int, tmp_path: Path, make: Callable[[int, bytes], bytes]
 ) -> None:
-    own = _make(INVITATION, tmp_path / "other", PLACE).certificate
+    own = _init_node(INVITATION, tmp_path / "other", PLACE).certificate
     offered = make(now_ns + DAY_NS, own)
-    assert CertificateUpdates(identity).take([der(offered), b"", b"nothing"], ()) == 0
+    assert CertificateUpdates(identity).install([der(offered), b"", b"nothing"], ()) == 0
     assert current_certificate(identity) == identity.certificate_pem
     assert trusted_authorities(identity) == identity.ca_pem
 
@@ -91,7 +91,7 @@ def test_hosts_stay_as_they_are(identity: NodeIdentity, now_ns: int) -> None:
         other = pki.renew_node_certificate(
             AUTHORITY, identity.certificate_pem, now_ns=now_ns + DAY_NS, names=hosts
         )
-        assert CertificateUpdates(identity).take([der(other)], ()) == 0
+        assert CertificateUpdates(identity).install([der(other)], ()) == 0
 
 
 def test_an_authority_comes_and_goes_by_order(identity: NodeIdentity, now_ns: int) -> None:
@@ -102,13 +102,13 @@ def test_an_authority_comes_and_goes_by_order(identity: NodeIdentity, now_ns: in
         AUTHORITY.certificate_pem,
     )
     by_second = pki.replace_certificate(second, identity.certificate_pem, 4, now_ns=now_ns + DAY_NS)
-    assert offers.take([der(by_second)], ()) == 0
-    assert offers.take([der(new)], {hash_of(new)}) == 1
+    assert offers.install([der(by_second)], ()) == 0
+    assert offers.install([der(new)], {hash_of(new)}) == 1
     assert trusted_authorities(identity) == old + new
-    assert offers.take([der(by_second)], ()) == 1
-    offers.drop({hash_of(old)})
+    assert offers.install([der(by_second)], ()) == 1
+    offers.remove_cas({hash_of(old)})
     assert trusted_authorities(identity) == new
-    offers.drop({hash_of(new)})  # would leave no trusted CA
+    offers.remove_cas({hash_of(new)})  # would leave no trusted CA
     assert trusted_authorities(identity) == new
 
 
@@ -126,10 +126,10 @@ def test_nobody_has_the_hosts_of_others_renewed(
         names=(*HOSTS, "node1.example"),
     )
     monkeypatch.setattr(ssl, "get_server_certificate", lambda *_, **__: shown.decode())
-    assert nodes.certificate_of(member) == shown
+    assert nodes.fetch_certificate(member) == shown
     monkeypatch.setattr(ssl, "get_server_certificate", lambda *_, **__: false.decode())
     with pytest.raises(ClusterError, match="not signed by a trusted CA"):
-        nodes.certificate_of(member)
+        nodes.fetch_certificate(member)
 
 
 async def test_hosts_take_turns_with_what_they_bring() -> None:
@@ -142,7 +142,7 @@ async def test_hosts_take_turns_with_what_they_bring() -> None:
 
     service = CertificatesService(
         *[cast("Any", None)] * 3,
-        offers=cast("Any", SimpleNamespace(take=lambda offered, _: len(offered))),
+        offers=cast("Any", SimpleNamespace(install=lambda offered, _: len(offered))),
         proofs=cast("Any", SimpleNamespace(run=run)),
         named=tuple,
     )
@@ -158,18 +158,18 @@ def test_the_key_backup_follows_unless_it_was_moved(identity: NodeIdentity, now_
         pki.replace_certificate(AUTHORITY, identity.certificate_pem, 4, now_ns=now_ns + days)
         for days in (DAY_NS, 2 * DAY_NS)
     )
-    assert offers.take([der(newer)], ()) == 1
-    assert not keep_of(directory).exists()
-    saved = keep(directory)
-    assert offers.take([der(newest)], ()) == 1
+    assert offers.install([der(newer)], ()) == 1
+    assert not key_backup_path(directory).exists()
+    saved = back_up_keys(directory)
+    assert offers.install([der(newest)], ()) == 1
     assert (saved / "identity" / "node.pem").read_bytes() == newest
 
 
 async def test_a_failed_removal_of_an_authority_is_retried(identity, monkeypatch) -> None:
     monkeypatch.setattr("tallystick_node.peers.certificate_updates.MEMBERS_CHECK_S", 0)
     offers = CertificateUpdates(identity)
-    offers.drop = Mock(side_effect=[OSError("disk full"), None])
+    offers.remove_cas = Mock(side_effect=[OSError("disk full"), None])
     history = Mock(side_effect=[*[SimpleNamespace(steps=[1], ended=())] * 3, EOFError])
     with pytest.raises(EOFError):
-        await offers.follow(history)
-    assert offers.drop.call_count == 2
+        await offers.watch_retired_cas(history)
+    assert offers.remove_cas.call_count == 2

@@ -18,7 +18,7 @@ from tests.node.replica_tools import Cluster, Node
 
 from tallystick_cluster import pki
 from tallystick_node.peers.certificates import (
-    LinkCertificates,
+    TlsContexts,
     current_certificate,
     seconds_left,
     watch_certificate,
@@ -55,13 +55,13 @@ def of_another_authority(certificate_pem: bytes) -> bytes:
     return made.sign(key, hashes.SHA256()).public_bytes(Encoding.PEM)
 
 
-def served(certificates: LinkCertificates) -> bytes:
+def served(certificates: TlsContexts) -> bytes:
     """Returns the PEM certificate that the node presents to callers."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     there, back = ssl.MemoryBIO(), ssl.MemoryBIO()
     dialling = context.wrap_bio(back, there)
-    listening = certificates.listening().wrap_bio(there, back, server_side=True)
+    listening = certificates.for_inbound_peers().wrap_bio(there, back, server_side=True)
     for end in (dialling, listening, dialling):
         with contextlib.suppress(ssl.SSLWantReadError):
             end.do_handshake()
@@ -114,7 +114,7 @@ async def test_a_file_that_cannot_be_used_changes_nothing(cluster: Cluster) -> N
 async def test_links_never_show_a_file_that_cannot_be_used(cluster: Cluster) -> None:
     """This includes an unusable file that replaces a valid one."""
     node = cluster.nodes[1]
-    certificates = LinkCertificates(node.identity)
+    certificates = TlsContexts(node.identity)
     path = node.identity.certificate_path
     first = path.read_bytes()
     replace_certificate(node, days_old=1)

@@ -9,7 +9,7 @@ import pytest
 from tests.node.pipeline_world import World, make_world
 from tests.node.test_pipeline import Rig, codes, rig
 
-from tallystick_cluster.funded_principals import fresh_id, sealed
+from tallystick_cluster.funded_principals import fresh_id, sign_envelope
 from tallystick_ledger import rules
 from tallystick_ledger.codes import Code
 from tallystick_ledger.records import Upgrade
@@ -27,7 +27,7 @@ def upgrade(world: World, version: int = 2, approval: Approval | None = None) ->
     record = Upgrade(version, (approval,))
     content = record.encode(os.urandom(record.nonce_bytes))
     sender = world.traffic.parties[0].key
-    return sealed(world.genesis.ledger_id, sender, fresh_id(), content)
+    return sign_envelope(world.genesis.ledger_id, sender, fresh_id(), content)
 
 
 def forged(world: World) -> bytes:

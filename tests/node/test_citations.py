@@ -11,7 +11,7 @@ from tests.differential.engines import Outcome, SpecEngine
 from tests.node.store_tools import append, new_store, reopen
 
 from tallystick_node.applying.apply import apply_entry
-from tallystick_node.applying.cited_payments import citations_of
+from tallystick_node.applying.cited_payments import load_citations
 from tallystick_node.errors import DamagedLogError
 from tallystick_node.storage import LogEntry, Store
 
@@ -27,7 +27,7 @@ class NodeEngine(SpecEngine):
     def apply(self, block: bytes) -> Outcome:
         self.count += 1
         append(self.store, [LogEntry(self.count, 1, block)], commit=self.count)
-        assert citations_of(self.store, block) == self.postings.of(block)
+        assert load_citations(self.store, block) == self.postings.of(block)
         applied = apply_entry(self.kernel, self.store, self.count, block)
         outcome = super().apply(block)
         assert applied is not None
@@ -90,7 +90,7 @@ def test_what_is_cited_and_gone_is_no_answer(engine: NodeEngine, tmp_path: Path)
     data = block.encode(book.genesis.ledger_id, book.next_sequence)
     empty = new_store(tmp_path / "empty")
     with pytest.raises(DamagedLogError):
-        citations_of(empty, data)
+        load_citations(empty, data)
     empty.close()
     engine.store.close()
 

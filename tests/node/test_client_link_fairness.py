@@ -41,7 +41,7 @@ async def test_no_more_than_a_window_of_a_link_is_under_way(tmp_path: Path) -> N
     async with ledger(tmp_path) as (node, layout, client):
         await make_principals(client)
         taken_before, most = list[Submission](), 0
-        take = node.pipeline.take
+        take = node.pipeline.enqueue
 
         def note(message: bytes, connection: str, **options: bool) -> object:
             nonlocal most
@@ -51,7 +51,7 @@ async def test_no_more_than_a_window_of_a_link_is_under_way(tmp_path: Path) -> N
                 most = max(most, sum(not each.reply.done() for each in taken_before))
             return taken
 
-        node.pipeline.take = note
+        node.pipeline.enqueue = note
         await asyncio.to_thread(pour, node.links.port, layout.ca_pem, JUNK * 500)
         assert 0 < most <= STREAM_WINDOW
 
@@ -62,14 +62,14 @@ async def test_others_get_a_turn_among_many_small_messages(tmp_path: Path, messa
     async with ledger(tmp_path) as (node, layout, client):
         await make_principals(client)
         taken, most = 0, 0
-        take = node.pipeline.take
+        take = node.pipeline.enqueue
 
         def note(message: bytes, connection: str, **options: bool) -> object:
             nonlocal taken
             taken += 1
             return take(message, connection, **options)
 
-        node.pipeline.take = note
+        node.pipeline.enqueue = note
         data = message * 2_000
         pouring = asyncio.create_task(asyncio.to_thread(pour, node.links.port, layout.ca_pem, data))
         while not pouring.done():
@@ -131,13 +131,13 @@ async def test_a_stopping_node_answers_what_it_accepted(tmp_path: Path) -> None:
         message = await envelope_of(client)
         link = await connect(node, layout)
         taken = asyncio.Event()
-        take = node.pipeline.take
+        take = node.pipeline.enqueue
 
         def note(message: bytes, connection: str, **options: bool) -> object:
             taken.set()
             return take(message, connection, **options)
 
-        node.pipeline.take = note
+        node.pipeline.enqueue = note
         asked = link.send(message, 10)
         await taken.wait()
         await client.close()

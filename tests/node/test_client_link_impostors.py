@@ -8,7 +8,7 @@ from tests.node.access_tools import running_node
 from tests.node.test_client_links import make_principals
 
 from tallystick import AsyncClient
-from tallystick_node.peers.certificates import LinkCertificates
+from tallystick_node.peers.certificates import TlsContexts
 
 
 @pytest.mark.thorough
@@ -28,7 +28,7 @@ async def test_one_payment_is_late_at_most(tmp_path: Path, says: bytes) -> None:
         writer.close()
 
     async with running_node(tmp_path / "cluster") as (node, layout):
-        context = LinkCertificates(node.identity).serving()
+        context = TlsContexts(node.identity).for_clients()
         async with await asyncio.start_server(answer, "127.0.0.1", 0, ssl=context) as other:
             node.links.port = other.sockets[0].getsockname()[1]
             client = AsyncClient(

@@ -254,7 +254,7 @@ def test_sending_goes_on_after_a_link_was_ended_while_no_loop_ran() -> None:
 
     with asyncio.Runner() as runner:
         runner.run(send(MESSAGES_IN_FLIGHT + 1))
-        pool.let_go()
+        pool.drop_connections()
         runner.run(send(MESSAGES_IN_FLIGHT))
         runner.run(pool.close())
     assert len(sent) == 2 * MESSAGES_IN_FLIGHT
@@ -358,7 +358,7 @@ async def envelope_of(client: AsyncClient) -> bytes:
 async def test_a_host_gets_half_of_the_links_that_are_free(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(direct_connections, "client_links", lambda: 8)
+    monkeypatch.setattr(direct_connections, "max_direct_connections", lambda: 8)
     async with ledger(tmp_path) as (node, layout, client):
         open_links = [await connect(node, layout) for _ in range(4)]
         with pytest.raises(ConnectionError):

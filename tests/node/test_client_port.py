@@ -26,8 +26,8 @@ class Watched(ConnectionTable):
         super().__init__()
         self.emptied = asyncio.Event()
 
-    def leave(self, connection: str) -> None:
-        super().leave(connection)
+    def end_call(self, connection: str) -> None:
+        super().end_call(connection)
         if not self.open_calls:
             self.emptied.set()
 
@@ -47,7 +47,7 @@ async def echoing(
     monkeypatch.setattr(client_port, "CLIENT_SERVER_OPTIONS", tuple(changed))
     monkeypatch.setattr(client_port, "ANSWER_WRITE_TIMEOUT_S", 0.2)
     book = Watched()
-    server = client_port.client_server(book)
+    server = client_port.create_client_server(book)
     handler: grpc.RpcMethodHandler[Any, Any] = grpc.stream_stream_rpc_method_handler(_echo)
     server.add_generic_rpc_handlers(
         (grpc.method_handlers_generic_handler("a.B", {"Echo": handler}),)

@@ -11,7 +11,7 @@ from tallystick_node.consensus.block_continuity import ChainTip
 from tallystick_node.consensus.leader_eligibility import LeaderEligibility
 from tallystick_node.consensus.stale_replica import StaleReplicaGuard, is_copy
 from tallystick_node.limits import CLOCK_LEAP_NS, MAX_UNDECIDED_NS, SLOW_SYNC_NS
-from tallystick_node.peers.health_probes import Clocks, HealthProbe, Moment
+from tallystick_node.peers.health_probes import ClockReading, HealthProbe, PeerHealth
 
 SECOND_NS = 1_000_000_000
 DAY_NS = 86_400 * SECOND_NS
@@ -19,18 +19,18 @@ NOW_NS = 1_800_000_000 * SECOND_NS
 TOLERANCE_NS = SECOND_NS // 2
 
 
-def heard(*clocks_s: float, log_time_ns: int = 0, sync_ns: int = 0, nodes: int = 3) -> Clocks:
+def heard(*clocks_s: float, log_time_ns: int = 0, sync_ns: int = 0, nodes: int = 3) -> PeerHealth:
     """Returns a node's view of peers whose clocks are off by the given seconds."""
-    clocks = Clocks(nodes // 2 + 1, TOLERANCE_NS)
+    clocks = PeerHealth(nodes // 2 + 1, TOLERANCE_NS)
     for peer, off_s in enumerate(clocks_s, 2):
         vitals = HealthProbe(NOW_NS + int(off_s * SECOND_NS), log_time_ns, sync_ns)
-        clocks.heard(peer, vitals, 0, 0)
+        clocks.record_response(peer, vitals, 0, 0)
     return clocks
 
 
-def at(off_s: float = 0, later_s: float = 0) -> Moment:
+def at(off_s: float = 0, later_s: float = 0) -> ClockReading:
     """Returns a node's clocks, off by `off_s`, `later_s` after it probed its peers."""
-    return Moment(NOW_NS + int((off_s + later_s) * SECOND_NS), int(later_s * SECOND_NS))
+    return ClockReading(NOW_NS + int((off_s + later_s) * SECOND_NS), int(later_s * SECOND_NS))
 
 
 @pytest.mark.parametrize(
@@ -50,27 +50,27 @@ def at(off_s: float = 0, later_s: float = 0) -> Moment:
 def test_a_clock_is_off_if_a_majority_says_so(
     own_s: float, peers_s: tuple[float, ...], off_s: float
 ) -> None:
-    assert heard(*peers_s).off_ns(at(own_s), NOW_NS) == off_s * SECOND_NS
+    assert heard(*peers_s).clock_skew_ns(at(own_s), NOW_NS) == off_s * SECOND_NS
 
 
 @pytest.mark.parametrize("liar_s", [-(10**9), 0, 10**9])
 def test_one_node_talks_no_good_leader_out_of_leading(liar_s: int) -> None:
     """One peer's clock and disk reports change nothing while another peer responds."""
     clocks = heard(0, sync_ns=SLOW_SYNC_NS)
-    clocks.heard(3, HealthProbe(NOW_NS + liar_s * SECOND_NS, 0, 1), 0, 0)
-    assert not clocks.is_slow(SLOW_SYNC_NS, at())
-    assert not clocks.refuse(NOW_NS, at())
-    clocks.heard(2, HealthProbe(NOW_NS, 0, 1), 0, 0)
-    assert clocks.is_slow(SLOW_SYNC_NS, at()), "by the word of both"
+    clocks.record_response(3, HealthProbe(NOW_NS + liar_s * SECOND_NS, 0, 1), 0, 0)
+    assert not clocks.is_disk_slow(SLOW_SYNC_NS, at())
+    assert not clocks.would_reject_time(NOW_NS, at())
+    clocks.record_response(2, HealthProbe(NOW_NS, 0, 1), 0, 0)
+    assert clocks.is_disk_slow(SLOW_SYNC_NS, at()), "by the word of both"
 
 
 def test_the_log_is_a_witness_against_a_clock_that_is_days_ahead() -> None:
     """Two nodes remain, and one was started with a clock in another century."""
     century_s = 73 * 365 * 86_400
-    assert heard(0).off_ns(at(century_s), NOW_NS - SECOND_NS) == century_s * SECOND_NS
-    assert heard(0).off_ns(at(century_s), 0) == 0, "an empty ledger"
+    assert heard(0).clock_skew_ns(at(century_s), NOW_NS - SECOND_NS) == century_s * SECOND_NS
+    assert heard(0).clock_skew_ns(at(century_s), 0) == 0, "an empty ledger"
     # After an idle week, the peer starts with a clock earlier than the last block.
-    assert heard(-(10**8)).off_ns(at(), NOW_NS - 7 * DAY_NS) == 0
+    assert heard(-(10**8)).clock_skew_ns(at(), NOW_NS - 7 * DAY_NS) == 0
 
 
 @pytest.mark.parametrize(
@@ -88,7 +88,7 @@ def test_how_late_a_block_may_be(
     own_s: float, peers_s: tuple[float, ...], until_s: float | None
 ) -> None:
     wanted_ns = 0 if until_s is None else NOW_NS + int(until_s * SECOND_NS)
-    assert heard(*peers_s).taken_until_ns(at(own_s)) == wanted_ns
+    assert heard(*peers_s).max_accepted_time_ns(at(own_s)) == wanted_ns
     assert MAX_UNDECIDED_NS == 60 * SECOND_NS
 
 
@@ -97,20 +97,20 @@ def test_an_id_from_the_future_says_nothing_about_a_clock_that_is_right(own_s, i
     """Any client can pick an id that is just too new here but valid for peers a moment later."""
     own = at(own_s)
     id_time_ns = own.clock_ns + 5 * SECOND_NS + 1
-    assert heard(0, 0).would_take_id(id_time_ns, own, 5 * SECOND_NS) == is_taken
+    assert heard(0, 0).would_accept_id(id_time_ns, own, 5 * SECOND_NS) == is_taken
 
 
 def test_what_the_others_have_in_their_logs_is_taken() -> None:
     later_ns = NOW_NS + 3600 * SECOND_NS
-    assert heard(0, 0, log_time_ns=later_ns).taken_until_ns(at()) == later_ns
+    assert heard(0, 0, log_time_ns=later_ns).max_accepted_time_ns(at()) == later_ns
 
 
 def test_a_clock_that_jumps_is_noticed_before_the_others_are_asked_again() -> None:
     clocks = heard(0, 0)
-    assert clocks.off_ns(at(later_s=2), NOW_NS) == 0
-    jumped = Moment(NOW_NS + 3602 * SECOND_NS, 2 * SECOND_NS)
-    assert clocks.off_ns(jumped, NOW_NS) == 3600 * SECOND_NS
-    assert clocks.off_ns(at(-15, later_s=11), NOW_NS) == 0, "what was heard long ago"
+    assert clocks.clock_skew_ns(at(later_s=2), NOW_NS) == 0
+    jumped = ClockReading(NOW_NS + 3602 * SECOND_NS, 2 * SECOND_NS)
+    assert clocks.clock_skew_ns(jumped, NOW_NS) == 3600 * SECOND_NS
+    assert clocks.clock_skew_ns(at(-15, later_s=11), NOW_NS) == 0, "what was heard long ago"
 
 
 def test_vitals_of_later_versions_are_read_and_others_are_not() -> None:
@@ -135,7 +135,7 @@ class Judged:
 
     def __init__(
         self,
-        clocks: Clocks,
+        clocks: PeerHealth,
         off_s: float = 0,
         *,
         sync_ns: int = 0,
@@ -164,20 +164,20 @@ class Judged:
             peers=(2, 3),
         )
 
-    def hand_over(self, avoid: int = 0) -> int:
+    def transfer_leadership(self, avoid: int = 0) -> int:
         self.done.append(f"hands over, not to {avoid}" if avoid else "hands over")
         return 2
 
-    def acknowledged_by(self, peer: int) -> int:
+    def match_index(self, peer: int) -> int:
         return 40 * (peer > 1)
 
     def set_stale_guard(self, doubt: StaleReplicaGuard | None) -> None:
         self.doubt = doubt
 
-    def set_reluctant(self, reluctant: bool) -> None:
+    def defer_campaigns(self, reluctant: bool) -> None:
         self.done += ["reluctant"] * reluctant
 
-    def fall_silent(self) -> None:
+    def step_down(self) -> None:
         self.done.append("silent")
 
     @property
@@ -188,27 +188,27 @@ class Judged:
 
 def test_a_leader_whose_clock_is_off_says_so_and_hands_over() -> None:
     node = Judged(heard(0, 0), -15)
-    node.fitness.judge()
-    node.fitness.judge()
+    node.fitness.evaluate()
+    node.fitness.evaluate()
     assert node.done == ["reluctant", "hands over"] * 2
     assert node.kinds == [AlarmKind.WRONG_CLOCK]
     assert node.alarms[0].peer == 1
     assert "15.0 s behind" in node.alarms[0].detail
-    assert node.fitness.may_date_blocks()
-    assert not Judged(heard(0, 0), 15).fitness.may_date_blocks()
+    assert node.fitness.may_timestamp_blocks()
+    assert not Judged(heard(0, 0), 15).fitness.may_timestamp_blocks()
 
 
 def test_a_leader_with_a_block_that_the_others_refuse_falls_silent() -> None:
     """No successor could get the whole log, so a leadership transfer would never finish."""
     node = Judged(heard(0, 0), 15)
     node.tip = ChainTip(9, NOW_NS + 15 * SECOND_NS)
-    node.fitness.judge()
+    node.fitness.evaluate()
     assert node.done == ["reluctant", "hands over"], "nothing waits"
     node.uncommitted_entries = 1
-    node.fitness.judge()
+    node.fitness.evaluate()
     assert node.done[2:] == ["reluctant", "silent"]
     node.tip = ChainTip(9, NOW_NS)  # a block that peers accept
-    node.fitness.judge()
+    node.fitness.evaluate()
     assert node.done[4:] == ["reluctant", "hands over"]
 
 
@@ -217,26 +217,28 @@ def test_a_leader_that_refuses_ids_which_the_others_take_hands_over() -> None:
     made_ns = NOW_NS
     for peers_s in ((0, 0), (0,)):
         node = Judged(heard(*peers_s), -15)
-        assert node.fitness.gives_way_to_id(made_ns)
+        assert node.fitness.yield_if_clock_slow(made_ns)
         assert node.done == ["hands over"]
         assert node.kinds == [AlarmKind.WRONG_CLOCK]
     ahead_ns = NOW_NS + 60 * SECOND_NS
     for peers_s in ((0, 0), (60, 0), (0,), ()):  # the client's clock is wrong
         node = Judged(heard(*peers_s))
-        assert not node.fitness.gives_way_to_id(ahead_ns)
+        assert not node.fitness.yield_if_clock_slow(ahead_ns)
         assert node.done == []
     node = Judged(heard(0.1, 0.1))
-    assert not node.fitness.gives_way_to_id(NOW_NS + 5 * SECOND_NS + 1), "a client has picked it"
+    assert not node.fitness.yield_if_clock_slow(NOW_NS + 5 * SECOND_NS + 1), (
+        "a client has picked it"
+    )
 
 
 def test_a_leader_with_a_slow_disk_hands_over_if_the_others_are_faster() -> None:
     slow_ns = SECOND_NS // 2
     node = Judged(heard(0, 0, sync_ns=5_000_000), sync_ns=slow_ns)
-    node.fitness.judge()
+    node.fitness.evaluate()
     assert (node.done, node.kinds) == (["reluctant", "hands over"], [AlarmKind.SLOW_DISK])
     for alike in (heard(0, 0, sync_ns=slow_ns), heard(0, sync_ns=5_000_000)):
         node = Judged(alike, sync_ns=slow_ns)
-        node.fitness.judge()
+        node.fitness.evaluate()
         assert (node.done, node.kinds) == ([], [])
 
 
@@ -244,24 +246,24 @@ def test_a_clock_in_another_century_dates_nothing_unless_the_operator_vouches_fo
     """Nodes on one machine share a clock, so the peers agree with the wrong time."""
     off_s = CLOCK_LEAP_NS / SECOND_NS + 1
     node = Judged(heard(off_s, off_s), off_s)
-    node.fitness.judge()
+    node.fitness.evaluate()
     assert (node.done, node.kinds) == (["silent"], [AlarmKind.CLOCK_LEAP])
     node = Judged(heard(off_s, off_s), off_s, any_clock=True)
-    node.fitness.judge()
+    node.fitness.evaluate()
     assert (node.done, node.kinds) == ([], [])
 
 
 def test_a_leader_says_until_when_log_time_is_ahead() -> None:
     node = Judged(heard(0, 0))
     node.tip = ChainTip(9, NOW_NS + 3600 * SECOND_NS)
-    node.fitness.judge()
+    node.fitness.evaluate()
     assert (node.done, node.kinds) == ([], [AlarmKind.LOG_TIME_AHEAD])
     assert "3600 s ahead" in node.alarms[0].detail
     assert "until 2027-01-15T09:00:00Z" in node.alarms[0].detail
     for others in (heard(), heard(3600)):  # its own clock may be an hour behind
         node = Judged(others)
         node.tip = ChainTip(9, NOW_NS + 3600 * SECOND_NS)
-        node.fitness.judge()
+        node.fitness.evaluate()
         assert node.kinds == []
 
 
@@ -280,22 +282,22 @@ def test_a_restored_node_asks_all_others_before_it_votes(tmp_path: Path) -> None
     node = Judged(heard(0, 0), directory=home)
     doubt = node.doubt
     assert doubt is not None
-    node.fitness.judge()
+    node.fitness.evaluate()
     assert node.kinds == [AlarmKind.OLDER_COPY]
     assert "until it can reach node 2, node 3" in node.alarms[0].detail
     node.fitness.compare_logs(2, HealthProbe(0, 0, 0, 7, 6, 40), 0)
-    assert not doubt.allows(99, (99, 99)), "the third may have more"
+    assert not doubt.may_vote(99, (99, 99)), "the third may have more"
     node.fitness.compare_logs(3, HealthProbe(0, 0, 0, 8, 8, 90), 0)
-    assert not doubt.allows(9, (8, 89))
-    assert not doubt.allows(8, (8, 90)), "it may have voted in that term"
-    assert doubt.allows(9, (8, 90))
-    node.fitness.judge()
+    assert not doubt.may_vote(9, (8, 89))
+    assert not doubt.may_vote(8, (8, 90)), "it may have voted in that term"
+    assert doubt.may_vote(9, (8, 90))
+    node.fitness.evaluate()
     assert is_copy(home)
     node.log_end = (9, 91)
-    node.fitness.judge()
+    node.fitness.evaluate()
     assert node.doubt is not None, "it has not applied all of that"
     node.applied_end = (8, 90)
-    node.fitness.judge()
+    node.fitness.evaluate()
     assert node.doubt is None
     assert not is_copy(home)
 
@@ -315,8 +317,8 @@ def test_a_leader_names_the_peer_that_has_less_than_it_acknowledged() -> None:
 
 def test_only_most_of_the_others_can_end_a_node_by_saying_that_it_left() -> None:
     node = Judged(heard(0, 0))
-    node.fitness.removed_by(2)
-    node.fitness.removed_by(2)
+    node.fitness.on_removal_committed(2)
+    node.fitness.on_removal_committed(2)
     assert not node.fitness.may_leave(), "one of two may be wrong"
-    node.fitness.removed_by(3)
+    node.fitness.on_removal_committed(3)
     assert node.fitness.may_leave()

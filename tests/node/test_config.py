@@ -14,15 +14,15 @@ from tests.client.fake_node import make_genesis
 
 from tallystick_ledger.config.settings import CLIENT_VARIABLES, NODE_VARIABLES, PREFIX
 from tallystick_node import metrics, process_setup
-from tallystick_node.clients.grpc_server import client_server
+from tallystick_node.clients.grpc_server import create_client_server
 from tallystick_node.config import NodeConfig
 from tallystick_node.errors import ConfigError, StartRefusedError
 from tallystick_node.fair_queue import ConnectionTable
 from tallystick_node.process_setup import (
     LAUNCH_ENV,
-    client_connections,
-    client_links,
     launch_environment,
+    max_client_connections,
+    max_direct_connections,
     restart_with_environment,
 )
 
@@ -288,15 +288,15 @@ def test_where_few_files_may_be_open_some_are_left_for_clients(
     monkeypatch.setattr(resource, "getrlimit", lambda _: (files, files))
     server_options: dict[str, object] = {}
     monkeypatch.setattr(aio, "server", lambda **given: server_options.update(given["options"]))
-    client_server(ConnectionTable())
+    create_client_server(ConnectionTable())
     assert server_options["grpc.max_allowed_incoming_connections"] == connections
-    assert client_links() == links
+    assert max_direct_connections() == links
 
 
 def test_a_node_that_may_open_too_few_files_says_so(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(resource, "getrlimit", lambda _: (64, 64))
     with pytest.raises(StartRefusedError, match=r"open file limit is 64.*ulimit -Hn"):
-        client_connections()
+        max_client_connections()
 
 
 def test_a_node_without_its_environment_starts_again(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -78,7 +78,7 @@ def test_applying_an_older_entry_does_not_allow_proposals(net: Net) -> None:
     last = heir.committed[-1].index
     allowed = []
     for index in range(1, last + 1):
-        heir.shell.applied(index)
+        heir.shell.on_applied(index)
         allowed.append(heir.shell.may_propose)
     assert allowed == [False] * (last - 1) + [True]
 
@@ -169,7 +169,7 @@ def test_appends_are_checked_ahead_but_stepped_in_order(net: Net) -> None:
     assert befores[1:] == [after(made) for made in blocks[:3]]
     last = follower.shell.last_index
     newest = follower.checks.pop()
-    follower.shell.checked(newest.ticket, None)
+    follower.shell.on_validated(newest.ticket, None)
     assert follower.shell.last_index == last
     for _ in range(3):
         follower.answer_check()
@@ -208,7 +208,7 @@ def test_entries_that_are_in_the_log_are_not_checked_again(net: Net) -> None:
     net.settle()
     follower.hold_checks = True
     # The acknowledgement was lost as far as the leader knows: it probes and sends again.
-    leader.shell.unreachable(follower.raft_id)
+    leader.shell.on_unreachable(follower.raft_id)
     net.tick(4)
     assert not follower.checks
     assert leader.blocks == [made]
@@ -392,7 +392,7 @@ def test_a_late_block_is_taken_by_the_word_of_the_others_and_not_of_its_sender(n
     net.tick(6)
     assert slow.blocks == []
     assert [alarm.kind for alarm in slow.alarms] == [AlarmKind.BLOCK_FROM_THE_FUTURE]
-    net.taken_until_ns = START_NS
+    net.max_accepted_time_ns = START_NS
     net.tick(6)
     assert slow.blocks == [made]
 
@@ -430,7 +430,7 @@ def test_reluctant_nodes_leave_an_election_to_others_and_stand_if_there_are_none
     net.cut_off = {leader.raft_id}
     rest = net.others(leader)
     for shell in rest:
-        shell.shell.set_reluctant(True)
+        shell.shell.defer_campaigns(True)
     net.tick(90)
     assert Role.LEADER not in [shell.shell.role for shell in rest]
     assert net.elect(among=tuple(shell.raft_id for shell in rest), ticks=100) in rest
@@ -447,7 +447,7 @@ def test_another_leads_at_once_when_a_leader_falls_silent(net: Net) -> None:
     leader.propose(timestamp_ns=START_NS + 15 * 10**9)
     leader.shell.tick()
     net.settle()
-    leader.shell.fall_silent()
+    leader.shell.step_down()
     net.settle()
     assert follower.shell.may_propose
     blocks.append(follower.propose())
@@ -505,12 +505,12 @@ def test_leadership_is_handed_to_the_longest_log(net: Net) -> None:
     leader = net.elect()
     leader.propose()
     net.settle()
-    successor = leader.shell.hand_over()
+    successor = leader.shell.transfer_leadership()
     net.settle()
     net.tick(2)
     assert net[successor].shell.may_propose
     assert leader.shell.role is Role.FOLLOWER
-    assert net.others(net[successor])[0].shell.hand_over() == 0
+    assert net.others(net[successor])[0].shell.transfer_leadership() == 0
 
 
 @pytest.mark.thorough
@@ -589,6 +589,6 @@ def test_the_chain_refuses_gaps_and_replacing_what_is_applied() -> None:
         chain.extend([(5, 2, b"")])
     assert chain.extend([(6, 3, b"")]) == 64
     assert (chain.last, chain.tip) == (6, ChainTip(10, 100))
-    chain.raise_floor(6)
-    assert chain.link(5) is None
+    chain.discard_below(6)
+    assert chain.entry_at(5) is None
     assert chain.floor == 6

@@ -15,7 +15,7 @@ from tallystick_node.consensus import stale_replica
 from tallystick_node.consensus.stale_replica import (
     ORIGINAL_FILE,
     is_copy,
-    note_original,
+    mark_original,
     refresh_marker_forever,
 )
 from tallystick_node.errors import NodeError
@@ -78,7 +78,7 @@ class PowerCutError(BaseException):
     """Simulates a power cut that ends the process immediately."""
 
 
-@pytest.mark.parametrize("step", ["_name", "os.fsync", "Path.rename", "Path.unlink"])
+@pytest.mark.parametrize("step", ["_file_identity", "os.fsync", "Path.rename", "Path.unlink"])
 def test_no_crash_makes_a_copy_of_an_original_or_the_reverse(
     home: Path, monkeypatch: pytest.MonkeyPatch, step: str
 ) -> None:
@@ -93,7 +93,7 @@ def test_no_crash_makes_a_copy_of_an_original_or_the_reverse(
         with monkeypatch.context() as patch:
             patch.setattr(f"tallystick_node.consensus.stale_replica.{step}", end)
             with pytest.raises(PowerCutError):
-                note_original(directory)
+                mark_original(directory)
         for content in (None, b""):
             unfinished = directory / "db" / "ORIGINAL.new"
             if content is not None and unfinished.exists():
@@ -108,7 +108,7 @@ def test_a_full_disk_leaves_the_mark_as_it_is(home: Path, monkeypatch: pytest.Mo
         raise OSError(28, "No space left on device")
 
     monkeypatch.setattr("tallystick_node.consensus.stale_replica.os.fsync", full)
-    assert not note_original(home)
+    assert not mark_original(home)
     assert not is_copy(home)
     assert inode_and_content(home) == before
 
@@ -194,7 +194,7 @@ def test_a_back_up_that_is_put_back_is_a_copy(
         put_back(backup, home)
         assert is_copy(home)
         assert is_copy(home), "it stays one until it has caught up"
-        assert note_original(home)
+        assert mark_original(home)
         assert not is_copy(home)
 
 
@@ -211,11 +211,11 @@ def test_without_birth_times_the_inode_has_to_do(
     backup = home.with_name("backup")
     shutil.copytree(home, backup)
     with monkeypatch.context() as patch:  # a newer kernel may report more than the writer's did
-        patch.setattr(stale_replica, "_made_ns", lambda _path: 0)
+        patch.setattr(stale_replica, "_birth_time_ns", lambda _path: 0)
         assert is_copy(backup)
         assert not is_copy(home)
     assert not is_copy(home)
-    monkeypatch.setattr(stale_replica, "_made_ns", lambda _path: 0)
+    monkeypatch.setattr(stale_replica, "_birth_time_ns", lambda _path: 0)
     assert not is_copy(home)
 
 
@@ -224,7 +224,7 @@ def test_a_back_up_of_hard_links_does_not_start_once_it_lacks_something(tmp_path
     store = new_store(live)
     append(store, [entry(1)])
     shutil.copytree(live, links, copy_function=os.link)
-    store.write_out()
+    store.flush_memtables()
     append(store, [entry(2)])
     store.close()
     shutil.rmtree(live)
@@ -297,7 +297,7 @@ def test_an_older_mark_still_tells_copies(
     _a_second_later_synced(old)
     put_back(backup, old)
     assert is_copy(old)
-    assert note_original(old)
+    assert mark_original(old)
     assert not is_copy(old)
 
 

@@ -15,7 +15,7 @@ from tallystick_node.environment import THIS_MACHINE
 from tallystick_node.metrics import NodeMetrics
 from tallystick_node.storage import HardState, Store, disk_space
 from tallystick_node.storage.disk_monitor import DiskMonitor
-from tallystick_node.storage.disk_space import RESERVE_FILE, Fill
+from tallystick_node.storage.disk_space import RESERVE_FILE, UsageLevel
 
 GIB = 1 << 30
 SIZE = 500 * GIB
@@ -54,7 +54,7 @@ async def test_a_node_warns_refuses_hands_over_and_takes_work_again(
     with capture_logs() as logs:
         for free, is_full in ((100, False), (2.5, False), (0.9, True), (0.9, True), (2.5, False)):
             disk.free = int(free * GIB)
-            await watch.look()
+            await watch.check_space()
             assert watch.is_full == is_full, free
     assert [log["event"] for log in logs] == [
         "the disk is getting full",
@@ -63,10 +63,10 @@ async def test_a_node_warns_refuses_hands_over_and_takes_work_again(
     ]
     assert handed_over == [0.0, 0.0]  # only once as leader: the others may be full too
     disk.free, now_s = GIB // 2, 61.0
-    await watch.look()
+    await watch.check_space()
     disk.free = GIB // 8
     with capture_logs() as logs:
-        await watch.look()
+        await watch.check_space()
     assert logs[0]["event"] == "the disk has no room: the node falls behind its leader"
     assert handed_over == [0.0, 0.0, 61.0]
     store.close()
@@ -79,9 +79,9 @@ async def test_what_the_store_has_in_memory_is_room_that_it_needs(
     store.write([([entry(index, size=1 << 20) for index in range(1, 21)], None)])
     assert store.unwritten_bytes() > 20 << 20
     disk.free = GIB + (10 << 20)
-    assert store.room.measure() is Fill.FULL
-    store.write_out()
-    assert store.room.measure() is Fill.LOW
+    assert store.room.measure() is UsageLevel.FULL
+    store.flush_memtables()
+    assert store.room.measure() is UsageLevel.LOW
     store.close()
 
 
@@ -92,24 +92,24 @@ async def test_another_program_takes_the_rest_of_the_disk(
     store = new_store(tmp_path)
     watch = DiskMonitor(store, NodeMetrics(), lambda: asyncio.sleep(0, result=False))
     store.write([([entry(index, size=1 << 20) for index in range(1, 21)], None)])
-    await watch.look()
+    await watch.check_space()
     reserve = tmp_path / RESERVE_FILE
     kept = reserve.stat().st_size
     assert kept > store.unwritten_bytes()
     written_out_with: list[int] = []
-    monkeypatch.setattr(store, "write_out", lambda: written_out_with.append(disk.free_now()))
+    monkeypatch.setattr(store, "flush_memtables", lambda: written_out_with.append(disk.free_now()))
     disk.free = 50 << 20  # the program is still writing and would take the reserve
-    await watch.look()
+    await watch.check_space()
     disk.free = 0
-    await watch.look()
+    await watch.check_space()
     assert reserve.exists()
     disk.free_now = lambda: 0 if reserve.exists() else kept
-    await watch.look()
+    await watch.check_space()
     assert written_out_with == [kept], "without room a write would end the node"
     assert watch.is_full
     disk.free_now = lambda: 0
-    await watch.look()
-    await watch.look()
+    await watch.check_space()
+    await watch.check_space()
     assert written_out_with == [kept]
     monkeypatch.undo()
     store.close()
@@ -141,7 +141,7 @@ def test_a_full_disk_has_room_for_a_start(tmp_path: Path, disk: Disk) -> None:
     store = new_store(tmp_path)
     append(store, [entry(1)])
     store.room.measure()
-    store.room.keep_reserve()
+    store.room.grow_reserve()
     reserve = tmp_path / RESERVE_FILE
     assert reserve.stat().st_blocks * 512 >= 8 << 20
     store.close()
@@ -151,8 +151,8 @@ def test_a_full_disk_has_room_for_a_start(tmp_path: Path, disk: Disk) -> None:
     store = Store.open(tmp_path, OWNER)
     assert not reserve.exists()
     store.room.measure()
-    store.room.keep_reserve()
+    store.room.grow_reserve()
     assert not reserve.exists()
-    store.write_checkpoint(1, b"state")
-    assert store.load_checkpoint() is None
+    store.write_snapshot(1, b"state")
+    assert store.load_snapshot() is None
     store.close()

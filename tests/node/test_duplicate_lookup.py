@@ -138,7 +138,7 @@ async def test_an_idle_ledger_ticks_so_that_a_late_client_gets_its_answer(tmp_pa
                 while not node.ticker._leading:  # noqa: ASYNC110 - nobody tells the test
                     await asyncio.sleep(0.01)
             status = node.kernel.status()
-            assert not node.ticker.due(time.time_ns())  # no tick without a waiting client
+            assert not node.ticker.is_tick_due(time.time_ns())  # no tick without a waiting client
             assert status.next_sequence == 1
             assert status.min_next_timestamp_ns <= late.valid_until_ns
             with pytest.raises(errors.TooLate):

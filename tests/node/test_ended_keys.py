@@ -35,7 +35,7 @@ async def cluster(tmp_path, monkeypatch):
 def _either_way(request, monkeypatch):
     """Runs with both direct connections and gRPC streams, since the peer can choose either."""
     if request.param == "streams":
-        monkeypatch.setattr(Handshakes, "dialler", lambda *_: 0)
+        monkeypatch.setattr(Handshakes, "verify_sender", lambda *_: 0)
 
 
 async def start(cluster):
@@ -68,7 +68,7 @@ async def test_open_lanes_end_with_their_keys(cluster):
     change_keys(cluster, thief, transport_identity=b"n" * 32)
     assert all(node.running.links.is_connected(thief.raft_id) for node in others), "it has to sign"
     with capture_logs() as said:
-        await cluster.until(lambda: thief.running.fitness.is_unknown, "both refuse it")
+        await cluster.until(lambda: thief.running.fitness.is_unknown_to_majority, "both refuse it")
         await cluster.until(
             lambda: sum("presented a different key" in each.get("why", "") for each in said) >= 4,
             "both have dialled both lanes again",
@@ -80,8 +80,8 @@ async def test_open_lanes_end_with_their_keys(cluster):
     await cluster.commit(2)
     assert thief.running.status().last_index == had
     for node in others:
-        assert await node.running.links.ask_vitals(thief.raft_id) is None
-        assert await thief.running.links.ask_vitals(node.raft_id) is None
+        assert await node.running.links.probe_health(thief.raft_id) is None
+        assert await thief.running.links.probe_health(node.raft_id) is None
 
 
 async def test_lanes_stay_while_new_keys_are_only_announced(cluster):
@@ -135,8 +135,8 @@ async def test_an_answer_in_the_last_moment_of_a_lane_does_not_count(cluster, mo
         links.change_peers(())
         return HealthProbe(0, 0, 0).encode()
 
-    monkeypatch.setattr(links._lanes[thief.raft_id, False], "ask_vitals", ends_meanwhile)
-    assert await links.ask_vitals(thief.raft_id) is None
+    monkeypatch.setattr(links._lanes[thief.raft_id, False], "probe_health", ends_meanwhile)
+    assert await links.probe_health(thief.raft_id) is None
 
 
 @pytest.mark.usefixtures("_either_way")
@@ -168,11 +168,11 @@ async def test_accomplices_go_with_the_keys_that_named_them(cluster, monkeypatch
     row = replace(NodeRow.new(99, NodeRole.VOTER, keys, "127.0.0.1:1 127.0.0.1:1"), number=1000)
     lie = HealthProbe(0, 0, 0, nodes=Membership.from_genesis(cluster.genesis).table + row.encode())
     monkeypatch.setattr(thief.running.links._server, "_vitals_of", lambda: lie)
-    await node.running.links.ask_vitals(thief.raft_id)
+    await node.running.links.probe_health(thief.raft_id)
     hello = Hello(node.identity.ledger_id, 99, b"i" * 16)
     caller, address = a_caller(cluster, accomplice, thief.raft_id), node.config.listen_peer
     link = await caller.open(node.raft_id, address)
-    assert await link.greet(b"C", hello)
+    assert await link.exchange_hello(b"C", hello)
 
     change_keys(cluster, thief, transport_identity=b"n" * 32)
     await cluster.until(link._link.ended.done, "its open link ends")
@@ -182,7 +182,7 @@ async def test_accomplices_go_with_the_keys_that_named_them(cluster, monkeypatch
 @pytest.mark.parametrize(("address", "is_believed"), [("recorded:1", True), ("abandoned:1", False)])
 async def test_ended_keys_can_disown_a_node_only_at_the_recorded_address(address, is_believed):
     stream = Mock(addresses=("recorded:1", "abandoned:1"), address=address)
-    stream._may_answer.return_value = False
+    stream._has_expected_key.return_value = False
     greeting = AsyncMock(side_effect=transport.PeerRefusalError(Refusal.UNKNOWN_PEER, "who?"))
     with pytest.raises(transport.PeerRefusalError if is_believed else transport._PeerMismatchError):
-        await transport.PeerStream._greet(stream, Mock(), greeting())
+        await transport.PeerStream._exchange_hello(stream, Mock(), greeting())

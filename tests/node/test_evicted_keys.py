@@ -10,13 +10,13 @@ from tallystick_core import build_block
 from tests.node.access_tools import world_in
 
 from tallystick import Scope, Signer, SigningKey, Transfer, errors
-from tallystick_cluster.genesis_parameters import Terms
+from tallystick_cluster.genesis_parameters import GenesisParameters
 from tallystick_ledger.codes import Code
 from tallystick_ledger.limits import ENVELOPE_HEADER_BYTES
 from tallystick_ledger.state_rows import Table
 from tallystick_node.consensus.replica import ChainTip
-from tallystick_node.storage.audit_log import Wanted
-from tallystick_node.writing.responses import OUTCOME, Share, answer_mixed
+from tallystick_node.storage.audit_log import AuditLogQuery
+from tallystick_node.writing.responses import OUTCOME, BlockSlice, build_mixed_response
 from tallystick_proto.v1 import ledger_pb2 as pb
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
@@ -52,12 +52,12 @@ async def sellers_history(world):
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
 async def past(tmp_path_factory):
-    def with_few_keys(*arguments, create=Terms.genesis, **options):
+    def with_few_keys(*arguments, create=GenesisParameters.genesis, **options):
         genesis = create(*arguments, **options)
         return replace(genesis, caps=replace(genesis.caps, keys=KEY_CAP))
 
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(Terms, "genesis", with_few_keys)
+        patch.setattr(GenesisParameters, "genesis", with_few_keys)
         async with world_in(tmp_path_factory.mktemp("evicted") / "cluster") as world:
             client, alice, node = world.client, world.alice, world.node
             old = Signer(SigningKey(b"o" * 32), alice.principal)
@@ -109,7 +109,7 @@ async def test_envelope_is_found_by_its_principal_and_by_nobody_else(past):
 async def test_audit_log_names_the_signing_principal_first(past):
     world = past.world
     await world.envelope_at(world.auditor, past.receipt.sequence)
-    (read,) = (await world.node.trail.page(Wanted(limit=1))).reads
+    (read,) = (await world.node.trail.page(AuditLogQuery(limit=1))).reads
     assert read.concerned.startswith(world.alice.principal)
 
 
@@ -118,8 +118,8 @@ async def test_resent_envelope_gets_its_original_result(past):
 
 
 async def test_copy_admitted_before_the_eviction_gets_the_original_result(past):
-    applied = Share(OUTCOME.pack(Code.UNKNOWN_KEY, 0, 1, 999, 0, 0))
-    response = await answer_mixed(past.admitted, 0, applied, past.world.node.originals)
+    applied = BlockSlice(OUTCOME.pack(Code.UNKNOWN_KEY, 0, 1, 999, 0, 0))
+    response = await build_mixed_response(past.admitted, 0, applied, past.world.node.originals)
     assert OUTCOME.unpack(response.outcomes)[:4] == (Code.DUPLICATE, 0, 1, past.receipt.sequence)
 
 

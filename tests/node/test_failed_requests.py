@@ -114,7 +114,7 @@ async def test_panic_in_admission_fails_only_the_message_that_caused_it(world, m
     batch = await asyncio.gather(pipeline.submit(b"bad", "b"), pipeline.submit(world.payment, "c"))
     assert [each.outcomes[0] for each in batch] == [Code.UNAVAILABLE, Code.DUPLICATE]
     single = Submission(b"bad", "b", asyncio.Future(), 0)
-    pipeline._order_fast_path(single)
+    pipeline._propose_fast_path(single)
     assert (await single.reply).outcomes[0] == Code.UNAVAILABLE
     assert alarms(world) == before + 2
 

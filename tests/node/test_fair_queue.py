@@ -11,13 +11,13 @@ from tallystick_core import Kernel, Snapshot
 from tests.node.pipeline_world import make_world
 
 from tallystick_node.reading import state_digest
-from tallystick_node.reading.shared_threads import Places, SharedThreads
+from tallystick_node.reading.shared_threads import FairThreadPool, SlotPool
 from tallystick_node.reading.state_digest import StateDigests
 from tallystick_proto.v1 import ledger_pb2 as pb
 
 
 async def test_parties_take_turns_on_a_thread() -> None:
-    turns, order, gate = SharedThreads(1, "test"), [], threading.Event()
+    turns, order, gate = FairThreadPool(1, "test"), [], threading.Event()
     first = asyncio.create_task(turns.run("greedy", gate.wait))
     await asyncio.sleep(0)
     greedy = [turns.run("greedy", lambda n=n: order.append(f"greedy {n}")) for n in range(5)]
@@ -34,7 +34,7 @@ async def test_parties_take_turns_on_a_thread() -> None:
 
 
 async def test_a_caller_that_goes_away_leaves_its_turn() -> None:
-    turns, done, gate = SharedThreads(1, "test"), [], threading.Event()
+    turns, done, gate = FairThreadPool(1, "test"), [], threading.Event()
     first = asyncio.create_task(turns.run("a", gate.wait))
     second = asyncio.create_task(turns.run("a", lambda: done.append("in vain")))
     await asyncio.sleep(0)
@@ -48,13 +48,13 @@ async def test_a_caller_that_goes_away_leaves_its_turn() -> None:
 
 
 def test_one_party_gets_half_of_the_places() -> None:
-    places = Places()
-    greedy = [places.take("greedy", 100) for _ in range(100)]
+    places = SlotPool()
+    greedy = [places.try_acquire("greedy", 100) for _ in range(100)]
     assert greedy == [True] * 50 + [False] * 50
-    assert [places.take("next", 100) for _ in range(30)] == [True] * 25 + [False] * 5
+    assert [places.try_acquire("next", 100) for _ in range(30)] == [True] * 25 + [False] * 5
     for _ in range(50):
-        places.give_back("greedy")
-    assert places.take("next", 100)
+        places.release("greedy")
+    assert places.try_acquire("next", 100)
 
 
 class Counted:

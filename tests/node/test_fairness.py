@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tallystick_node.fair_queue import ConnectionTable, FairQueue, Standing, host_of
+from tallystick_node.fair_queue import ConnectionTable, FairQueue, Reputation, parse_host
 from tallystick_node.limits import (
     MAX_BAD_SIGNATURES,
     MAX_CONNECTION_BYTES,
@@ -94,7 +94,7 @@ def test_nothing_is_lost_doubled_or_reordered_within_a_party(
         assert queue.size_bytes == sum(sizes[item] for item in waiting)
     for party in range(5):
         assert popped[party] == pushed[party][: len(popped[party])]
-        assert queue.bytes_of(party) == sum(
+        assert queue.queued_bytes(party) == sum(
             sizes[item] for item in pushed[party][len(popped[party]) :]
         )
     queue.drain()
@@ -160,26 +160,26 @@ def test_calls_are_shared_and_some_stay_free() -> None:
     book = ConnectionTable()
     for _ in range(MAX_OPEN_CALLS):
         for number in range(50):
-            book.enter(str(number))
+            book.begin_call(str(number))
     assert book.open_calls < MAX_OPEN_CALLS
-    assert book.enter("newcomer")
-    book.leave("newcomer")
+    assert book.begin_call("newcomer")
+    book.end_call("newcomer")
     for number in range(50):
         while str(number) in book._calls.connections:
-            book.leave(str(number))
+            book.end_call(str(number))
     assert (book.open_calls, len(book)) == (0, 0)
 
 
 def test_many_connections_of_one_host_leave_half_to_others() -> None:
     book = ConnectionTable()
     many = [f"ipv4:192.0.2.1:{port}" for port in range(5_000)]
-    assert sum(map(book.enter, many)) == MAX_OPEN_CALLS // 2
+    assert sum(map(book.begin_call, many)) == MAX_OPEN_CALLS // 2
     assert sum(book.admit(each, SIZE) for each in many) <= MAX_IN_FLIGHT_BYTES // SIZE // 2
     other = "ipv4:192.0.2.2:1"
-    assert sum(book.enter(other) for _ in many) == MAX_OPEN_CALLS // 4
+    assert sum(book.begin_call(other) for _ in many) == MAX_OPEN_CALLS // 4
     assert sum(book.admit(other, SIZE) for _ in many) >= MAX_IN_FLIGHT_BYTES // SIZE // 5
-    book.leave(many[0])
-    assert book.enter(other), "what one gives back is free for all"
+    book.end_call(many[0])
+    assert book.begin_call(other), "what one gives back is free for all"
 
 
 @pytest.mark.parametrize(
@@ -195,32 +195,32 @@ def test_many_connections_of_one_host_leave_half_to_others() -> None:
     ],
 )
 def test_a_host_is_who_is_behind_a_connection(connection: str, host: str) -> None:
-    assert host_of(connection) == host
+    assert parse_host(connection) == host
 
 
 def test_strikes_make_suspect_then_bar_and_are_forgotten() -> None:
     now_s = 0.0
     book = ConnectionTable(lambda: now_s)
-    assert book.standing("a") is Standing.NEW
-    book.praise("a")
-    assert book.standing("a") is Standing.KNOWN
+    assert book.reputation("a") is Reputation.NEW
+    book.mark_trusted("a")
+    assert book.reputation("a") is Reputation.KNOWN
     for _ in range(MAX_STRIKES):
-        assert not book.is_barred("a")
-        book.strike("a", 1)
-        book.praise("a")
-        assert book.standing("a") in (Standing.SUSPECT, Standing.BARRED)
-    assert book.is_barred("a")
-    assert book.standing("b") is Standing.NEW
+        assert not book.is_blocked("a")
+        book.penalize("a", 1)
+        book.mark_trusted("a")
+        assert book.reputation("a") in (Reputation.SUSPECT, Reputation.BARRED)
+    assert book.is_blocked("a")
+    assert book.reputation("b") is Reputation.NEW
     now_s = STRIKES_FORGOTTEN_S + 1
-    assert book.standing("a") is Standing.NEW
+    assert book.reputation("a") is Reputation.NEW
 
 
 def test_many_bad_signatures_at_once_are_enough_and_so_is_a_bad_sample() -> None:
     book = ConnectionTable()
-    book.strike("a", MAX_BAD_SIGNATURES)
-    assert book.is_barred("a")
-    book.strike("b", 8, bar=True)
-    assert book.is_barred("b")
+    book.penalize("a", MAX_BAD_SIGNATURES)
+    assert book.is_blocked("a")
+    book.penalize("b", 8, bar=True)
+    assert book.is_blocked("b")
 
 
 def test_what_is_answered_is_forgotten_and_the_book_is_bounded() -> None:
@@ -230,6 +230,6 @@ def test_what_is_answered_is_forgotten_and_the_book_is_bounded() -> None:
         book.release(str(number), 10)
     assert len(book) == 0
     for number in range(MAX_TRACKED_CONNECTIONS + 10):
-        book.strike(str(number), 1)
+        book.penalize(str(number), 1)
     assert len(book) <= MAX_TRACKED_CONNECTIONS
-    assert book.standing("0") is Standing.NEW, "the oldest is forgotten first"
+    assert book.reputation("0") is Reputation.NEW, "the oldest is forgotten first"

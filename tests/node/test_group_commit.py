@@ -42,20 +42,20 @@ def timers() -> FakeTimers:
 
 def test_who_is_alone_or_nearly_so_never_waits(timers: FakeTimers) -> None:
     for messages in range(1, GROUP_WAIT_ABOVE + 1):
-        timers.company.proposed(messages)
-        timers.company.committed(0.003)
-        assert not timers.company.is_awaited
+        timers.company.on_proposed(messages)
+        timers.company.on_committed(0.003)
+        assert not timers.company.is_collecting
 
 
 def test_a_group_is_complete_when_it_is_as_large_as_the_last(timers: FakeTimers) -> None:
     company = timers.company
-    company.proposed(MANY)
-    company.arrived(MANY)
-    assert company.is_awaited, "it could not leave yet"
-    company.committed(0.003)
-    company.arrived(MANY - 1)
+    company.on_proposed(MANY)
+    company.on_arrival(MANY)
+    assert company.is_collecting, "it could not leave yet"
+    company.on_committed(0.003)
+    company.on_arrival(MANY - 1)
     assert timers.completed == 0
-    company.arrived(MANY)
+    company.on_arrival(MANY)
     assert timers.completed == 1
 
 
@@ -71,26 +71,26 @@ def test_the_wait_follows_what_commits_take(
     timers: FakeTimers, commit_s: float, wait_s: float
 ) -> None:
     for _ in range(100):
-        timers.company.proposed(MANY)
+        timers.company.on_proposed(MANY)
         assert timers.waits[-1] == UNCOMMITTED_WAIT_S
-        timers.company.committed(commit_s)
+        timers.company.on_committed(commit_s)
     assert timers.waits[-1] == pytest.approx(wait_s, rel=0.01)
     timers.ring()
-    assert not timers.company.is_awaited
+    assert not timers.company.is_collecting
     assert timers.completed == 1
 
 
 def test_lost_leadership_ends_the_wait(timers: FakeTimers) -> None:
-    timers.company.proposed(MANY)
-    timers.company.forget()
-    assert not timers.company.is_awaited
-    timers.company.committed(0.003)
-    assert not timers.company.is_awaited
+    timers.company.on_proposed(MANY)
+    timers.company.reset()
+    assert not timers.company.is_collecting
+    timers.company.on_committed(0.003)
+    assert not timers.company.is_collecting
 
 
 def test_a_refused_group_is_tried_again(timers: FakeTimers) -> None:
-    timers.company.refused()
-    timers.company.arrived(MANY)
-    assert timers.company.is_awaited, "not with each message that comes"
+    timers.company.on_proposal_dropped()
+    timers.company.on_arrival(MANY)
+    assert timers.company.is_collecting, "not with each message that comes"
     timers.ring()
     assert timers.completed == 1

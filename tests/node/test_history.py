@@ -313,7 +313,7 @@ async def test_a_made_up_position_is_one_like_any_other(
     world: World, position: int, oldest_first: bool
 ) -> None:
     """A page token is no secret: any position returns only the caller's own history."""
-    listing = history_reads.Listing(world.alice, not oldest_first)
+    listing = history_reads.HistoryQuery(world.alice, not oldest_first)
     request = pb.ListRecordsRequest(
         account=world.alice,
         oldest_first=oldest_first,

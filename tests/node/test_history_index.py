@@ -26,11 +26,11 @@ from tests.node.store_tools import new_store, write_index
 from tallystick_cluster.layout import create_cluster
 from tallystick_node import app
 from tallystick_node.applying.apply import apply_entry
-from tallystick_node.applying.history_index import History, covered_until
+from tallystick_node.applying.history_index import HistoryIndex, first_unindexed_sequence
 from tallystick_node.limits import HISTORY_FANOUT
 from tallystick_node.peers.identity import DATABASE_DIRECTORY, NodeIdentity
 from tallystick_node.storage import Store
-from tallystick_node.storage.history import Catalogue, Run
+from tallystick_node.storage.history import RunCatalog, SortedRun
 from tallystick_node.storage.indexes import REBUILD_FILE
 
 pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.thorough]
@@ -69,18 +69,20 @@ async def ledger(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Ledg
         yield Ledger(node.identity.genesis_bytes, [block for block in found if block], named)
 
 
-def apply_one(store: Store, history: History, kernel: Kernel, index: int, block: bytes) -> None:
+def apply_one(
+    store: Store, history: HistoryIndex, kernel: Kernel, index: int, block: bytes
+) -> None:
     applied = apply_entry(kernel, store, index, block)
     assert applied is not None
-    history.applied(applied.first_sequence + applied.record_count)
+    history.on_applied(applied.first_sequence + applied.record_count)
 
 
-def replay(store: Store, ledger: Ledger, history: History, kernel: Kernel, low: int) -> None:
+def replay(store: Store, ledger: Ledger, history: HistoryIndex, kernel: Kernel, low: int) -> None:
     for index, block in enumerate(ledger.blocks[low:], low + 1):
         apply_one(store, history, kernel, index, block)
 
 
-def check_all(history: History, ledger: Ledger, end: int | None = None) -> None:
+def check_all(history: HistoryIndex, ledger: Ledger, end: int | None = None) -> None:
     """Checks full searches in both directions, and random ranges."""
     chance = random.Random(7)
     end = ledger.end if end is None else end
@@ -109,7 +111,7 @@ def contents(store: Store) -> list[tuple[bytes, bytes]]:
 
 async def test_the_index_has_what_the_log_has(tmp_path: Path, ledger: Ledger) -> None:
     store, kernel = new_store(tmp_path), Kernel(ledger.genesis)
-    history = History(kernel, store, chunk_records=CHUNK_RECORDS)
+    history = HistoryIndex(kernel, store, chunk_records=CHUNK_RECORDS)
     replay(store, ledger, history, kernel, 0)
     check_all(history, ledger)
     assert history.unwritten_records <= CHUNK_RECORDS * 6
@@ -132,7 +134,7 @@ async def test_stops_at_any_block_leave_the_same_runs(
     """Compares a single rebuild with one interrupted by snapshots, restarts and lost tails."""
     (tmp_path / "whole").mkdir()
     whole, kernel = new_store(tmp_path / "whole"), Kernel(ledger.genesis)
-    history = History(kernel, whole, chunk_records=CHUNK_RECORDS)
+    history = HistoryIndex(kernel, whole, chunk_records=CHUNK_RECORDS)
     replay(whole, ledger, history, kernel, 0)
     await history.stop()
     finish_merges(history)
@@ -141,7 +143,7 @@ async def test_stops_at_any_block_leave_the_same_runs(
     (tmp_path / "parts").mkdir()
     store, kernel, applied = new_store(tmp_path / "parts"), Kernel(ledger.genesis), 0
     while True:
-        history = History(kernel, store, chunk_records=CHUNK_RECORDS)
+        history = HistoryIndex(kernel, store, chunk_records=CHUNK_RECORDS)
         stop = min(applied + chance.randrange(1, 40), len(ledger.blocks))
         for index in range(applied, stop):
             apply_one(store, history, kernel, index + 1, ledger.blocks[index])
@@ -167,7 +169,7 @@ async def test_searches_miss_nothing_while_chunks_and_runs_move(
     tmp_path: Path, ledger: Ledger
 ) -> None:
     store, kernel = new_store(tmp_path), Kernel(ledger.genesis)
-    history = History(kernel, store, chunk_records=4)
+    history = HistoryIndex(kernel, store, chunk_records=4)
     failures: list[str] = []
     applied = threading.Event()
     looked = 0
@@ -199,14 +201,14 @@ async def test_searches_miss_nothing_while_chunks_and_runs_move(
 
 async def test_other_chunks_build_it_anew(tmp_path: Path, ledger: Ledger) -> None:
     store, kernel = new_store(tmp_path), Kernel(ledger.genesis)
-    history = History(kernel, store, chunk_records=CHUNK_RECORDS)
+    history = HistoryIndex(kernel, store, chunk_records=CHUNK_RECORDS)
     replay(store, ledger, history, kernel, 0)
     write_index(history)
     await history.stop()
-    assert covered_until(store, CHUNK_RECORDS) == ledger.end
-    assert covered_until(store, CHUNK_RECORDS + 1) == 1
+    assert first_unindexed_sequence(store, CHUNK_RECORDS) == ledger.end
+    assert first_unindexed_sequence(store, CHUNK_RECORDS + 1) == 1
     kernel = Kernel(ledger.genesis)
-    history = History(kernel, store, chunk_records=CHUNK_RECORDS + 1)
+    history = HistoryIndex(kernel, store, chunk_records=CHUNK_RECORDS + 1)
     replay(store, ledger, history, kernel, 0)
     check_all(history, ledger)
     await history.stop()
@@ -231,10 +233,10 @@ async def test_an_index_that_is_not_there_is_built_from_the_log(
     if damage == "version":
         raw[b"history"] = b"\xee" + row[1:]
     elif damage == "gap":  # the index ends before the snapshot
-        catalogue = Catalogue.decode(row)
+        catalogue = RunCatalog.decode(row)
         assert catalogue is not None
         assert len(catalogue.runs) > 2
-        raw[b"history"] = Catalogue(catalogue.chunk_records, catalogue.runs[:-1]).encode()
+        raw[b"history"] = RunCatalog(catalogue.chunk_records, catalogue.runs[:-1]).encode()
     elif damage == "any":
         (rocks.parent / REBUILD_FILE).touch()
     else:
@@ -261,7 +263,7 @@ async def test_a_whole_index_is_gone_on_with(tmp_path: Path, ledger: Ledger) -> 
         await pay(client, await new_market(client), 20)
     identity = NodeIdentity.load(home, 1)
     store = Store.open(home / DATABASE_DIRECTORY, identity)
-    kernel, applied, history = app.recover(
+    kernel, applied, history = app.rebuild_state(
         identity.genesis_bytes, store, chunk_records=CHUNK_RECORDS
     )
     # Nothing was replayed: the state comes from the snapshot.
@@ -272,20 +274,20 @@ async def test_a_whole_index_is_gone_on_with(tmp_path: Path, ledger: Ledger) -> 
 
 
 async def test_catalogues_are_read_as_written_or_not_at_all() -> None:
-    runs = (Run(2, 1, 40, True), Run(1, 40, 50, True), Run(0, 50, 52, False))
-    catalogue = Catalogue(16, runs)
+    runs = (SortedRun(2, 1, 40, True), SortedRun(1, 40, 50, True), SortedRun(0, 50, 52, False))
+    catalogue = RunCatalog(16, runs)
     row = catalogue.encode()
-    assert Catalogue.decode(row) == catalogue
+    assert RunCatalog.decode(row) == catalogue
     assert (catalogue.end(1), catalogue.chunk_first(1)) == (52, 50)
-    assert (Catalogue(16).end(1), Catalogue(16).chunk_first(1)) == (1, 1)
-    for bad in (b"", row[:-1], row + b"\0", b"\x02" + row[1:], Catalogue(16, runs[::2]).encode()):
-        assert Catalogue.decode(bad) is None
+    assert (RunCatalog(16).end(1), RunCatalog(16).chunk_first(1)) == (1, 1)
+    for bad in (b"", row[:-1], row + b"\0", b"\x02" + row[1:], RunCatalog(16, runs[::2]).encode()):
+        assert RunCatalog.decode(bad) is None
 
 
 async def test_snapshot_that_the_kernel_rejects_is_replaced_by_a_replay(tmp_path, monkeypatch):
     layout = create_cluster(tmp_path / "cluster", node_count=1, now_ns=time.time_ns())
     async with node_at(layout.node_directory(1)) as node, client_of(layout) as client:
         await new_market(client)
-    monkeypatch.setattr(Store, "load_checkpoint", lambda _: (3, b"invalid"))
+    monkeypatch.setattr(Store, "load_snapshot", lambda _: (3, b"invalid"))
     async with node_at(layout.node_directory(1)) as restarted:
         assert restarted.kernel.state_digest() == node.kernel.state_digest()

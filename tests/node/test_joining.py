@@ -14,7 +14,7 @@ from tests.client.fake_node import make_genesis
 
 from tallystick.errors import ConfigurationError, ConnectionFailed
 from tallystick_admin.commands.addresses import NodeAddresses
-from tallystick_admin.commands.join import _certify, _check, _make, make_keys
+from tallystick_admin.commands.join import _check, _ensure_certificate, _init_node, make_keys
 from tallystick_cluster import agreed_membership, pki
 from tallystick_cluster.agreed_membership import agreed_restorations
 from tallystick_cluster.errors import ClusterError
@@ -23,9 +23,9 @@ from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.records import Node, NodeOperation, Quorum
 from tallystick_ledger.signing.keys import SigningKey
 from tallystick_ledger.state_rows import NodeRow
-from tallystick_node.admin.join import JOINING_FILE, VALID_NS, JoinFile, complete
+from tallystick_node.admin.join import JOINING_FILE, VALID_NS, JoinFile, complete_join
 from tallystick_node.errors import JoiningError
-from tallystick_node.peers.certificates import is_good_certificate
+from tallystick_node.peers.certificates import is_valid_certificate
 from tallystick_node.peers.identity import CERTIFICATE_FILE, IDENTITY_DIRECTORY, NodeIdentity
 from tallystick_proto.v1.ledger_pb2 import GetStatusResponse
 
@@ -61,7 +61,7 @@ def node(tmp_path: Path) -> Path:
 @pytest.fixture
 def answer(node: Path) -> JoinFile:
     """The join file that node 4's provider sends back."""
-    return _make(INVITATION, node, PLACE)
+    return _init_node(INVITATION, node, PLACE)
 
 
 @pytest.fixture
@@ -79,10 +79,10 @@ def test_the_file_says_the_same_after_each_way(answer: JoinFile) -> None:
 
 def test_an_admitted_node_knows_all_others(answer: JoinFile, node: Path, authority: Path) -> None:
     _check(answer, answer.fingerprint, MEMBERSHIP)
-    certificate = _certify(answer, authority, AUTHORITY.certificate_pem)
+    certificate = _ensure_certificate(answer, authority, AUTHORITY.certificate_pem)
     (node / JOINING_FILE).write_text(replace(answer, certificate=certificate).text)
-    complete(node)
-    complete(node)  # each start calls it
+    complete_join(node)
+    complete_join(node)  # each start calls it
     identity = NodeIdentity.load(node, 4)
     assert identity.certificate_pem == certificate
     peers = Membership.from_rows(GENESIS, identity.nodes).peers(4)
@@ -100,17 +100,17 @@ def test_a_node_does_not_start_before_it_is_admitted(answer: JoinFile, node: Pat
     for certificate in (answer.certificate, forged, b""):
         (node / JOINING_FILE).write_text(replace(answer, certificate=certificate).text)
         with pytest.raises(JoiningError, match="has not been admitted"):
-            complete(node)
+            complete_join(node)
     assert (node / IDENTITY_DIRECTORY / CERTIFICATE_FILE).read_bytes() == answer.certificate
 
 
 def test_a_node_takes_no_file_of_another_one(answer: JoinFile, node: Path, tmp_path: Path) -> None:
-    second = _make(INVITATION, tmp_path / "second", PLACE)
+    second = _init_node(INVITATION, tmp_path / "second", PLACE)
     foreign = replace(answer, genesis=replace(GENESIS, origin="other.example"))
     for file in (second, foreign):
         (node / JOINING_FILE).write_text(file.text)
         with pytest.raises(JoiningError, match="a different node"):
-            complete(node)
+            complete_join(node)
 
 
 def test_damaged_files_say_so() -> None:
@@ -129,7 +129,7 @@ def test_an_old_invitation_ends() -> None:
 
 def test_an_operator_signs_only_what_the_provider_made(answer: JoinFile, tmp_path: Path) -> None:
     """Whoever delivers the file could substitute their own node."""
-    swapped = _make(INVITATION, tmp_path / "thief", PLACE)
+    swapped = _init_node(INVITATION, tmp_path / "thief", PLACE)
     for fingerprint in (answer.fingerprint, swapped.fingerprint[:15], ""):
         with pytest.raises(JoiningError, match="fingerprint does not match"):
             _check(swapped, fingerprint, MEMBERSHIP)
@@ -154,8 +154,8 @@ def test_no_other_order_is_signed_in_its_place(answer: JoinFile, order: Quorum |
 
 
 def test_a_used_invitation_admits_nobody_else(answer: JoinFile, tmp_path: Path) -> None:
-    first = _make(INVITATION, tmp_path / "first", PLACE)
-    taken = Membership.from_rows(GENESIS, first.nodes_with_newcomer)
+    first = _init_node(INVITATION, tmp_path / "first", PLACE)
+    taken = Membership.from_rows(GENESIS, first.nodes_with_invitee)
     with pytest.raises(JoiningError, match="another node has already joined as node 4"):
         _check(answer, answer.fingerprint, taken)
     _check(first, first.fingerprint, taken)  # the command may be repeated
@@ -167,7 +167,9 @@ def test_a_used_invitation_admits_nobody_else(answer: JoinFile, tmp_path: Path) 
 )
 def test_a_certificate_never_passes_for_another_node(tmp_path: Path, host: str) -> None:
     """Clients identify a node by its TLS host name, and peers by a name like `node-1`."""
-    answer = _make(INVITATION, tmp_path / "node", NodeAddresses(f"{host}:1", "node4.example:2"))
+    answer = _init_node(
+        INVITATION, tmp_path / "node", NodeAddresses(f"{host}:1", "node4.example:2")
+    )
     with pytest.raises(JoiningError, match="impersonate another node") as caught:
         _check(answer, answer.fingerprint, MEMBERSHIP)
     is_shared = host.lower().startswith(("node1", "10."))
@@ -185,7 +187,7 @@ def test_a_node_is_somewhere(tmp_path: Path) -> None:
 
 def test_a_node_that_has_left_gets_no_new_certificate(answer: JoinFile) -> None:
     """Otherwise its provider could resend the old file, and clients would keep trusting it."""
-    joined = Membership.from_rows(GENESIS, answer.nodes_with_newcomer)
+    joined = Membership.from_rows(GENESIS, answer.nodes_with_invitee)
     left = replace(joined, invited={}, gone=joined.invited)
     with pytest.raises(JoiningError, match="node 4 has left"):
         _check(answer, answer.fingerprint, left)
@@ -201,18 +203,18 @@ def test_who_does_not_hold_a_key_gets_no_certificate_for_it(
     answer: JoinFile, authority: Path, tmp_path: Path
 ) -> None:
     """The file pairs the provider's own proposal with another node's certificate."""
-    other = _make(INVITATION, tmp_path / "other", PLACE)
+    other = _init_node(INVITATION, tmp_path / "other", PLACE)
     mixed = replace(answer, certificate=other.certificate)
     with pytest.raises(JoiningError, match="does not match the key in its membership record"):
         _check(mixed, mixed.fingerprint, MEMBERSHIP)
     issued = pki.issue_node_certificate(AUTHORITY, 1, now_ns=NOW_NS).certificate_pem
     with pytest.raises(ValueError, match="not signed by its own key"):
         pki.grant_certificate(AUTHORITY, 4, issued, now_ns=NOW_NS, names=())
-    certificate = _certify(answer, authority, AUTHORITY.certificate_pem)
+    certificate = _ensure_certificate(answer, authority, AUTHORITY.certificate_pem)
     key = answer.details.keys.transport_identity
-    assert is_good_certificate(certificate, key, AUTHORITY.certificate_pem)
+    assert is_valid_certificate(certificate, key, AUTHORITY.certificate_pem)
     with pytest.raises(ConfigurationError, match="No certificate authority found"):
-        _certify(answer, tmp_path, AUTHORITY.certificate_pem)
+        _ensure_certificate(answer, tmp_path, AUTHORITY.certificate_pem)
 
 
 def test_nobody_gets_the_keys_of_a_living_node_replaced_unseen(tmp_path: Path) -> None:
@@ -258,9 +260,9 @@ def test_a_listed_key_is_certified_again_by_a_new_ca(answer: JoinFile, authority
     granted = pki.grant_certificate(old, 4, answer.certificate, now_ns=NOW_NS, names=())
     approved, trusted = replace(answer, certificate=granted), AUTHORITY.certificate_pem
     with pytest.raises(JoiningError, match="not signed by its own key"):
-        _certify(approved, authority, trusted)
-    certificate = _certify(approved, authority, trusted, is_listed=True)
-    assert is_good_certificate(certificate, answer.details.keys.transport_identity, trusted)
+        _ensure_certificate(approved, authority, trusted)
+    certificate = _ensure_certificate(approved, authority, trusted, is_listed=True)
+    assert is_valid_certificate(certificate, answer.details.keys.transport_identity, trusted)
 
 
 def test_a_certificate_that_a_node_signed_itself_is_not_trusted() -> None:
@@ -270,13 +272,13 @@ def test_a_certificate_that_a_node_signed_itself_is_not_trusted() -> None:
     forged = pki.replace_certificate(
         itself, own.certificate_pem, 2, now_ns=NOW_NS, names=["node1.example"]
     )
-    assert is_good_certificate(own.certificate_pem, key, trusted)
-    assert not is_good_certificate(forged + own.certificate_pem, key, trusted)
+    assert is_valid_certificate(own.certificate_pem, key, trusted)
+    assert not is_valid_certificate(forged + own.certificate_pem, key, trusted)
 
 
 @pytest.mark.parametrize("name", ["node1.example", "node-1", "*.example", "10.0.0.1"])
 def test_carried_over_names_never_pass_for_another_node(tmp_path: Path, name: str) -> None:
-    answer = _make(INVITATION, tmp_path / "node", PLACE)
+    answer = _init_node(INVITATION, tmp_path / "node", PLACE)
     _check(answer, answer.fingerprint, MEMBERSHIP, None, ["lb.example", "::1", "127.0.0.1"])
     with pytest.raises(JoiningError, match="impersonate another node"):
         _check(answer, answer.fingerprint, MEMBERSHIP, None, [name])

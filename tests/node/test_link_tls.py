@@ -156,7 +156,7 @@ async def test_the_sdk_takes_few_records_without_data_from_a_node(
 ) -> None:
     async with ledger(tmp_path) as (node, layout, client):
         message = await envelope_of(client)
-        node.links._certificates.serving().num_tickets = tickets
+        node.links._certificates.for_clients().num_tickets = tickets
         link = await connect(node, layout)
         if tickets > MAX_RECORDS_WITHOUT_DATA:
             await until_ended(link)
@@ -168,9 +168,9 @@ async def test_the_sdk_takes_few_records_without_data_from_a_node(
 async def test_a_link_takes_no_message_after_a_damaged_record(tmp_path: Path) -> None:
     async with ledger(tmp_path) as (node, layout, _):
         link = await connect(node, layout)
-        assert link.takes(1)
+        assert link.can_send(1)
         link._transport.data_received(b"\x17\3\3\0\x20" + bytes(32))
-        assert not link.takes(1)
+        assert not link.can_send(1)
         await until_ended(link)
 
 

@@ -9,7 +9,7 @@ from types import SimpleNamespace
 import pytest
 
 from tallystick_node.consensus import alarms as alarms_module
-from tallystick_node.consensus.actions import Refused
+from tallystick_node.consensus.actions import FrameRejected
 from tallystick_node.consensus.alarms import Alarms
 from tallystick_node.metrics import NodeMetrics
 
@@ -67,7 +67,7 @@ def test_a_frame_that_is_refused_again_and_again_is_told_once(
     monkeypatch.setattr(alarms_module, "ALARM_LOG_INTERVAL_S", 0.0)
     alarms = Alarms(tmp_path, NodeMetrics().replica, clock_ns=lambda: 0, off_loop=lambda _: None)
     for reason, peer in (("commit", 2), ("commit", 2), ("ack", 2), ("commit", 3), ("commit", 2)):
-        alarms.refused(Refused(peer, reason, "292 in a log of 139"))
+        alarms.on_frame_rejected(FrameRejected(peer, reason, "292 in a log of 139"))
     assert [(peer, detail.split(":")[0]) for _, peer, detail in told] == [
         (2, "commit"),
         (2, "ack"),

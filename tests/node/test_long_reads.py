@@ -11,7 +11,7 @@ from tests.node.access_tools import world_in
 
 from tallystick_ledger.state_rows import Table
 from tallystick_node import app
-from tallystick_node.clients.access import RULES, Token
+from tallystick_node.clients.access import RULES, TokenRequirement
 from tallystick_node.limits import MAX_QUICK_ROWS
 from tallystick_proto.transport import wire
 from tallystick_proto.v1 import ledger_pb2 as pb
@@ -79,7 +79,7 @@ async def test_long_reads_leave_the_event_loop_alone(
             )
         }
         prefix = f"/{wire.SERVICE}/"
-        reads = {path for path, rule in RULES.items() if rule.token is Token.REQUIRED}
+        reads = {path for path, rule in RULES.items() if rule.token is TokenRequirement.REQUIRED}
         assert {path.removeprefix(prefix) for path in reads} == requests.keys() | ELSEWHERE
         for name, request in requests.items():
             calls.clear()

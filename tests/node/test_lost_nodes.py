@@ -13,7 +13,7 @@ from tallystick_ledger.records.upgrade import Approval
 from tallystick_ledger.signing.keys import SigningKey
 from tallystick_node.clients.lost_nodes import LostNodes
 from tallystick_node.limits import LISTEN_NS, VITALS_VALID_NS
-from tallystick_node.peers.health_probes import Clocks, HealthProbe, Moment
+from tallystick_node.peers.health_probes import ClockReading, HealthProbe, PeerHealth
 
 FIRST, SECOND, STRANGER = (SigningKey(bytes([seed]) * 32) for seed in (1, 2, 3))
 GENESIS = replace(
@@ -35,8 +35,8 @@ def signed(
 def test_a_quorum_names_lost_nodes_for_one_version() -> None:
     nodes = LostNodes(GENESIS.ledger_id, Membership.from_genesis(GENESIS), raft_id=1)
     assert nodes.name(KERNEL, 2, [3], signed(FIRST, SECOND)) == ""
-    assert nodes.of(2) == {3}
-    assert nodes.of(3) == frozenset()
+    assert nodes.for_version(2) == {3}
+    assert nodes.for_version(3) == frozenset()
 
 
 def test_an_older_word_that_is_sent_again_takes_no_newer_one_back() -> None:
@@ -44,7 +44,7 @@ def test_an_older_word_that_is_sent_again_takes_no_newer_one_back() -> None:
     nodes = LostNodes(GENESIS.ledger_id, Membership.from_genesis(GENESIS), raft_id=1)
     assert nodes.name(KERNEL, 2, [3], signed(FIRST, SECOND)) == ""
     assert nodes.name(KERNEL, 2, [2], signed(FIRST, SECOND, lost=(2,))) == ""
-    assert 3 in nodes.of(2)
+    assert 3 in nodes.for_version(2)
 
 
 @pytest.mark.parametrize(
@@ -68,37 +68,39 @@ def test_less_than_that_names_nobody(
 ) -> None:
     nodes = LostNodes(GENESIS.ledger_id, Membership.from_genesis(GENESIS), raft_id=1)
     assert why in nodes.name(KERNEL, 2, lost, approvals())
-    assert nodes.of(2) == frozenset()
+    assert nodes.for_version(2) == frozenset()
 
 
 def test_a_lost_node_that_answers_is_waited_for() -> None:
-    clocks, peers, lost = Clocks(2, 0), (2, 3), (3,)
-    now = Moment(0, 1 + LISTEN_NS)
-    clocks.heard(2, HealthProbe(0, 0, 0, newest_rules=2), 1, 1)
-    assert not clocks.all_know_rules(2, peers, (), now)
-    assert clocks.all_know_rules(2, peers, lost, now)
-    clocks.heard(3, HealthProbe(0, 0, 0, newest_rules=1), 0, 0)
-    assert not clocks.all_know_rules(2, peers, lost, now)
-    clocks.heard(2, HealthProbe(0, 0, 0, newest_rules=2), VITALS_VALID_NS, VITALS_VALID_NS)
-    assert clocks.all_know_rules(2, peers, lost, Moment(0, VITALS_VALID_NS + 1))
+    clocks, peers, lost = PeerHealth(2, 0), (2, 3), (3,)
+    now = ClockReading(0, 1 + LISTEN_NS)
+    clocks.record_response(2, HealthProbe(0, 0, 0, newest_rules=2), 1, 1)
+    assert not clocks.all_support_rules(2, peers, (), now)
+    assert clocks.all_support_rules(2, peers, lost, now)
+    clocks.record_response(3, HealthProbe(0, 0, 0, newest_rules=1), 0, 0)
+    assert not clocks.all_support_rules(2, peers, lost, now)
+    clocks.record_response(
+        2, HealthProbe(0, 0, 0, newest_rules=2), VITALS_VALID_NS, VITALS_VALID_NS
+    )
+    assert clocks.all_support_rules(2, peers, lost, ClockReading(0, VITALS_VALID_NS + 1))
 
 
 def test_a_node_that_has_just_started_gives_the_lost_ones_time_to_answer() -> None:
     """Otherwise a live node could be declared lost at that moment, and halt at the new rules."""
-    clocks, knows = Clocks(2, 0), HealthProbe(0, 0, 0, newest_rules=2)
-    clocks.heard(2, knows, 5, 6)
-    assert not clocks.all_know_rules(2, (2, 3), (3,), Moment(0, 7))
-    assert not clocks.all_know_rules(2, (2, 3), (3,), Moment(0, 4 + LISTEN_NS))
-    assert clocks.all_know_rules(2, (2, 3), (3,), Moment(0, 5 + LISTEN_NS))
+    clocks, knows = PeerHealth(2, 0), HealthProbe(0, 0, 0, newest_rules=2)
+    clocks.record_response(2, knows, 5, 6)
+    assert not clocks.all_support_rules(2, (2, 3), (3,), ClockReading(0, 7))
+    assert not clocks.all_support_rules(2, (2, 3), (3,), ClockReading(0, 4 + LISTEN_NS))
+    assert clocks.all_support_rules(2, (2, 3), (3,), ClockReading(0, 5 + LISTEN_NS))
 
 
 def test_a_change_waits_for_nodes_that_know_only_a_draft() -> None:
     """Otherwise they would compute a different state from the same log and halt permanently."""
-    clocks = Clocks(2, 0)
+    clocks = PeerHealth(2, 0)
 
     def all_know(version: int, draft: int) -> bool:
-        clocks.heard(2, HealthProbe(0, 0, 0, newest_rules=3, rules_draft=draft), 1, 1)
-        return clocks.all_know_rules(version, (2,), (), Moment(0, 2))
+        clocks.record_response(2, HealthProbe(0, 0, 0, newest_rules=3, rules_draft=draft), 1, 1)
+        return clocks.all_support_rules(version, (2,), (), ClockReading(0, 2))
 
     assert [all_know(3, draft) for draft in (0, 1, 2, 3)] == [True, False, False, False]
     assert all_know(2, 3)

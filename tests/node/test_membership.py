@@ -4,7 +4,7 @@ import pytest
 from tests.node.consensus_tools import block
 
 from tallystick_node.consensus.block_continuity import Chain, ChainTip, changes_members
-from tallystick_node.consensus.membership import RemovalNotice
+from tallystick_node.consensus.membership import RemovalTracker
 
 HEADER_BYTES = 64
 FIRST_KIND = 320
@@ -32,7 +32,7 @@ def test_the_chain_knows_which_changes_are_not_applied() -> None:
         payload = block(chain.tip) if index == 1 else members_block(chain.tip)
         chain.extend([(index, 1, payload)])
     assert chain.next_change == 2
-    chain.raise_floor(2)
+    chain.discard_below(2)
     assert chain.next_change == 3
     chain.extend([(3, 2, b"")])  # replaced by the next leader, which lacks it
     assert chain.next_change == 0
@@ -40,9 +40,9 @@ def test_the_chain_knows_which_changes_are_not_applied() -> None:
 
 @pytest.mark.parametrize(("removed_by", "is_over"), [(10, True), (11, False)])
 def test_a_node_may_leave_when_a_majority_knows(removed_by: int, is_over: bool) -> None:
-    farewell = RemovalNotice(removed_by, {1, 2, 3}, majority=2)
-    farewell.heard(1, 20)
-    farewell.heard(4, 20)  # does not vote
-    assert not farewell.is_over
-    farewell.heard(2, 10)
-    assert farewell.is_over is is_over
+    farewell = RemovalTracker(removed_by, {1, 2, 3}, majority=2)
+    farewell.record_response(1, 20)
+    farewell.record_response(4, 20)  # does not vote
+    assert not farewell.is_complete
+    farewell.record_response(2, 10)
+    assert farewell.is_complete is is_over

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from tallystick_cluster.genesis_parameters import Terms
+from tallystick_cluster.genesis_parameters import GenesisParameters
 from tallystick_ledger.genesis import GenesisNode
 from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.ids import SequenceNumber
@@ -26,17 +26,19 @@ class Others:
     keeping_up: set[int] = field(default_factory=set)
     answering: set[int] = field(default_factory=set)
 
-    def keeps_up(self, peer: int) -> bool:
+    def is_caught_up(self, peer: int) -> bool:
         return peer in self.keeping_up
 
-    def answers(self, peer: int) -> bool:
+    def is_responsive(self, peer: int) -> bool:
         return peer in self.answering
 
 
 def membership(**nodes: tuple[NodeRole, NodeRole]) -> Membership:
     """Builds a membership from each node's current and requested role, such as `n1`."""
     operator, key = (SigningKey(bytes([number]) * 32).public_key for number in (1, 2))
-    genesis = Terms().genesis(bytes(32), [GenesisNode(1, bytes(32), key, key)], operator)
+    genesis = GenesisParameters().genesis(
+        bytes(32), [GenesisNode(1, bytes(32), key, key)], operator
+    )
     rows = [
         NodeRow(int(name[1:]), SequenceNumber(0), 0, role, wish, keys, keys, "n:1 n:2").encode()
         for name, (role, wish) in nodes.items()
@@ -58,7 +60,7 @@ def step(members: Membership, others: Others) -> tuple[int, NodeRole] | None:
         witness=others,
         submit=_never,
     )
-    found = writer.next_step()
+    found = writer.next_change()
     return None if found is None else (found.raft_id, found.role)
 
 

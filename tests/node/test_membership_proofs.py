@@ -100,7 +100,7 @@ class World:
 
 def note(store: Store, step: MembershipChange) -> None:
     batch = store._database.batch()
-    store.put_steps(batch, [step])
+    store.put_changes(batch, [step])
     store._database.write(batch)
 
 
@@ -114,15 +114,15 @@ async def test_a_majority_of_the_former_voters_proves_a_step(tmp_path: Path) -> 
     world.answers[3] = world.signed(3)
     assert await steps.prove_next()
     assert store.proved_until(100) == 100
-    proved = await steps.signed(world.size)
+    proved = await steps.signed_checkpoint(world.size)
     store = world.store = reopen(store, tmp_path / "store")
     note(store, store.steps[0])  # as a replay does
     assert (
-        store.proved_steps
+        store.proved_changes
         == store.steps
         == [MembershipChange(world.receipt.sequence, 7, world.size)]
     )
-    assert await world.steps.signed(world.size) == proved
+    assert await world.steps.signed_checkpoint(world.size) == proved
     (receipt,) = map(SignedReceipt.parse, world.steps.page(0))
     MembersFile(world.ledger.genesis, (receipt,)).verify(world.ledger.genesis)
     assert world.steps.page(1) == []
@@ -148,7 +148,7 @@ async def test_two_nodes_with_new_keys_prove_a_step_together(tmp_path: Path) -> 
         before, path = world.ledger.nodes[raft_id], world.directory / FORMER_FILE
         path.parent.mkdir()
         path.write_bytes(before.ledger.seed + before.cosigner.seed)
-    first.answers[2] = await second.steps.signed(second.size)
+    first.answers[2] = await second.steps.signed_checkpoint(second.size)
     assert await first.steps.prove_next()
     for world in worlds:
         world.store.close()
@@ -257,7 +257,7 @@ async def test_a_node_hands_out_the_members_file(layout: ClusterLayout) -> None:
         assert before.addresses[1].endswith(f" {layout.endpoints[0]}")
         await client.send(Authority(AuthorityOperation.ADD, hashlib.sha256(certificate).digest()))
         await client.send(Node(NodeOperation.INVITE, 2, NodeRole.LEARNER, details))
-        await until(lambda: len(node.store.proved_steps) == 2)
+        await until(lambda: len(node.store.proved_changes) == 2)
         found = await members_of(layout)
     steps = tuple(map(SignedReceipt.parse, found.steps))
     file = MembersFile(genesis, steps, dict(found.addresses), tuple(found.certificates))

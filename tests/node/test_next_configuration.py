@@ -7,7 +7,7 @@ from itertools import count
 from tests.node.pipeline_world import World
 from tests.node.test_pipeline import Rig, codes, rig
 
-from tallystick_cluster.funded_principals import fresh_id, sealed
+from tallystick_cluster.funded_principals import fresh_id, sign_envelope
 from tallystick_ledger.codes import Code
 from tallystick_ledger.encoding.block import Block
 from tallystick_ledger.records import Kind, Members, NodeKeys, NodeRole
@@ -20,7 +20,7 @@ def step(world: World) -> bytes:
     record = Members(NodeRole.LEARNER, 4, 1, NodeKeys(*(os.urandom(32) for _ in range(3))))
     signer = world.traffic.parties[0].key
     content = record.encode(os.urandom(record.nonce_bytes))
-    return sealed(world.genesis.ledger_id, signer, fresh_id(), content)
+    return sign_envelope(world.genesis.ledger_id, signer, fresh_id(), content)
 
 
 async def test_it_has_a_block_of_its_own(rig: Rig) -> None:

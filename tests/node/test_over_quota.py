@@ -36,8 +36,8 @@ class Book(ConnectionTable):
 
     is_full = False
 
-    def enter(self, connection: str) -> bool:
-        return not self.is_full and super().enter(connection)
+    def begin_call(self, connection: str) -> bool:
+        return not self.is_full and super().begin_call(connection)
 
 
 class Port:
@@ -67,7 +67,7 @@ async def port() -> AsyncIterator[Port]:
         request_deserializer=wire.decode_submit_request,
         response_serializer=wire.encode_submit_response,
     )
-    server = client_port.client_server(book)
+    server = client_port.create_client_server(book)
     server.add_generic_rpc_handlers(
         (grpc.method_handlers_generic_handler(wire.SERVICE, {"Submit": handler}),)
     )

@@ -124,7 +124,7 @@ async def test_nodes_that_know_no_links_are_talked_to_by_streams(cluster, monkey
         await relay(port, connection)
 
     monkeypatch.setattr(PeerPort, "_relay", relay_late)
-    monkeypatch.setattr(Handshakes, "dialler", lambda *_: 0)
+    monkeypatch.setattr(Handshakes, "verify_sender", lambda *_: 0)
     await cluster.start()
     with pytest.raises(DirectConnectionRejectedError):
         await caller(cluster, 1).open(2, cluster.addresses[2].peer)
@@ -135,7 +135,7 @@ async def test_nodes_that_know_no_links_are_talked_to_by_streams(cluster, monkey
     )
     leader = await cluster.leader()
     other = cluster.followers()[0].raft_id
-    assert await leader.running.links.ask_vitals(other)
+    assert await leader.running.links.probe_health(other)
     # The nodes are upgraded one at a time, and each reconnects.
     monkeypatch.undo()
     late = cluster.followers()[0]
@@ -149,7 +149,7 @@ async def test_a_peer_signs_a_checkpoint_for_another(cluster):
     await cluster.start()
     asking, asked = cluster.up[:2]
     await cluster.until(lambda: asking.running.links.is_connected(asked.raft_id))
-    ask = asking.running.links.ask_note
+    ask = asking.running.links.request_checkpoint
     answers = await asyncio.gather(*(ask(asked.raft_id, size) for size in (7, 7)))
     assert answers == [b"of 7", b"of 7"]
     assert await ask(asked.raft_id, 2**64 - 1) == b"of %d" % (2**64 - 1)
@@ -186,8 +186,8 @@ async def test_a_peer_names_nobody_in_the_place_of_another(cluster, monkeypatch)
     async def told(*_):
         return lie.encode()
 
-    monkeypatch.setattr(transport.Transport, "ask_vitals", told)
-    await links.ask_vitals(liar.raft_id)
+    monkeypatch.setattr(transport.Transport, "probe_health", told)
+    await links.probe_health(liar.raft_id)
     identify = links._open_lanes.identify
     assert identify(read_node_credentials(folder).certificate_pem) == other.raft_id
     assert identify(stranger.certificate_pem) == 99  # it may have joined and be leader
@@ -263,7 +263,7 @@ async def test_crowds_at_the_port_keep_no_node_out(cluster, monkeypatch, is_defe
         await cluster.nodes[raft_id].start()
     blocks = await cluster.commit(1)
     host, _, port = cluster.addresses[1].peer.rpartition(":")
-    proof = a_caller(cluster, None).proofs.make(2)  # for another node
+    proof = a_caller(cluster, None).proofs.create_proof(2)  # for another node
     sayings = (
         (MAX_SILENT_PEERS + 20) * [b""]
         + MAX_UNPROVEN_PEER_CONNECTIONS * [b"\x16\x03"]
@@ -294,7 +294,7 @@ async def test_a_node_that_dials_without_end_leaves_the_others_their_links(clust
     crowd, answers = [], []
     for _ in range(MAX_PEER_DIALS + 5):
         reader, writer = await asyncio.open_connection(host_port[0], int(host_port[2]))
-        writer.write(proofs.make(1))
+        writer.write(proofs.create_proof(1))
         crowd.append(writer)
         try:
             answers.append(await reader.read(len(PREFACE)))
@@ -312,18 +312,18 @@ async def test_a_node_that_dials_without_end_leaves_the_others_their_links(clust
 async def test_a_proof_is_good_once_and_for_one_node(cluster):
     membership = Membership.from_genesis(cluster.genesis)
     proofs = {each: Handshakes(node.identity, membership) for each, node in cluster.nodes.items()}
-    proof = proofs[1].make(2)
-    assert not proofs[3].dialler(proof)
-    assert not proofs[1].dialler(proof)
+    proof = proofs[1].create_proof(2)
+    assert not proofs[3].verify_sender(proof)
+    assert not proofs[1].verify_sender(proof)
     for place in range(len(proof)):
         forged = bytearray(proof)
         forged[place] ^= 1
-        assert not proofs[2].dialler(bytes(forged))
-    assert not proofs[2].dialler(proof[:-1])
-    assert proofs[2].dialler(proof) == 1
-    assert not proofs[2].dialler(proof)
-    assert proofs[2].dialler(proofs[1].make(2)) == 1
-    assert not proofs[2].dialler(proofs[1].make(9))  # the genesis has no such node
+        assert not proofs[2].verify_sender(bytes(forged))
+    assert not proofs[2].verify_sender(proof[:-1])
+    assert proofs[2].verify_sender(proof) == 1
+    assert not proofs[2].verify_sender(proof)
+    assert proofs[2].verify_sender(proofs[1].create_proof(2)) == 1
+    assert not proofs[2].verify_sender(proofs[1].create_proof(9))  # the genesis has no such node
 
 
 async def test_no_node_has_the_proofs_of_another_forgotten(cluster, monkeypatch):
@@ -331,10 +331,10 @@ async def test_no_node_has_the_proofs_of_another_forgotten(cluster, monkeypatch)
     monkeypatch.setattr(handshake, "MAX_SEEN_PROOFS", 3)
     membership = Membership.from_genesis(cluster.genesis)
     proofs = {each: Handshakes(node.identity, membership) for each, node in cluster.nodes.items()}
-    overheard = proofs[1].make(2)
-    assert proofs[2].dialler(overheard) == 1
-    assert [proofs[2].dialler(proofs[3].make(2)) for _ in range(5)] == 5 * [3]
-    assert not proofs[2].dialler(overheard)
+    overheard = proofs[1].create_proof(2)
+    assert proofs[2].verify_sender(overheard) == 1
+    assert [proofs[2].verify_sender(proofs[3].create_proof(2)) for _ in range(5)] == 5 * [3]
+    assert not proofs[2].verify_sender(overheard)
 
 
 async def test_handshakes_run_on_a_thread(cluster, monkeypatch):
@@ -402,7 +402,7 @@ async def test_who_hangs_up_leaves_no_trace(cluster, caplog):
         with socket.create_connection((host, int(port))) as connection:
             connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, b"\1\0\0\0\0\0\0\0")
             if saying in (None, b"junk"):
-                connection.sendall(proofs.make(1))
+                connection.sendall(proofs.create_proof(1))
                 assert await asyncio.to_thread(connection.recv, 8) == PREFACE
             connection.sendall(saying or hello)
         await asyncio.sleep(0.01)

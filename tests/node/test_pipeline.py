@@ -19,7 +19,7 @@ from tests.node.pipeline_world import World, apply, encoded, make_world
 
 from tallystick import errors
 from tallystick.results import Receipt, outcome_of
-from tallystick_cluster.funded_principals import fresh_id, sealed
+from tallystick_cluster.funded_principals import fresh_id, sign_envelope
 from tallystick_cluster.random_transfers import Party, Traffic
 from tallystick_ledger.codes import Code
 from tallystick_ledger.encoding.envelope import Envelope, seal
@@ -45,9 +45,9 @@ from tallystick_node.limits import (
 )
 from tallystick_node.metrics import WritePathMetrics
 from tallystick_node.writing import group_commit as company_module
-from tallystick_node.writing.daily_write_quota import LogBudget
+from tallystick_node.writing.daily_write_quota import DailyWriteQuota
 from tallystick_node.writing.pipeline import Pipeline
-from tallystick_node.writing.responses import OUTCOME, Original
+from tallystick_node.writing.responses import OUTCOME, OriginalResult
 from tallystick_node.writing.verify import Verifier
 from tallystick_proto.transport.wire import LeaderHint, SubmitResponse
 
@@ -88,12 +88,12 @@ class DuplicateLookup:
     """Remembers outcomes by first sequence number, as the store would."""
 
     def __init__(self) -> None:
-        self.known: dict[int, Original] = {}
+        self.known: dict[int, OriginalResult] = {}
 
-    async def by_sequence(self, first_sequences: Sequence[int]) -> Mapping[int, Original]:
+    async def by_sequence(self, first_sequences: Sequence[int]) -> Mapping[int, OriginalResult]:
         return {first: self.known[first] for first in first_sequences}
 
-    async def by_header(self, envelopes: Sequence[bytes]) -> Sequence[Original | Code]:
+    async def by_header(self, envelopes: Sequence[bytes]) -> Sequence[OriginalResult | Code]:
         return [Code.TOO_LATE] * len(envelopes)
 
 
@@ -120,7 +120,7 @@ class Rig:
         self.now_ns = time.time_ns()
         self.others_take_until_ns = 0
         self.now_s = 0.0
-        self.budget = LogBudget(world.kernel, DAILY_BYTES, lambda: self.now_s)
+        self.budget = DailyWriteQuota(world.kernel, DAILY_BYTES, lambda: self.now_s)
         self.verifier = CountingVerifier(world.kernel)
         self.registry = CollectorRegistry()
         self.pipeline = Pipeline(
@@ -159,11 +159,11 @@ class Rig:
         for at in range(0, len(applied.outcomes), OUTCOME.size):
             _, _, count, first, timestamp, _ = OUTCOME.unpack_from(applied.outcomes, at)
             start = (first - sequence) * 16
-            self.originals.known[first] = Original(
+            self.originals.known[first] = OriginalResult(
                 first, timestamp, count, applied.results[start : start + 16 * count]
             )
-        self.pipeline.committed([CommittedEntry(index, self.log.term, b"")])
-        self.pipeline.applied(index, self.log.term, applied)
+        self.pipeline.on_committed([CommittedEntry(index, self.log.term, b"")])
+        self.pipeline.on_applied(index, self.log.term, applied)
 
 
 @pytest.fixture
@@ -294,12 +294,12 @@ async def test_nobody_uses_up_what_a_block_may_cite(rig: Rig) -> None:
     async with asyncio.timeout(30):
         while True:
             is_ordered = any(refund in block for block in rig.log.blocks.values())
-            if is_ordered or rig.pipeline._ready.bytes_of(modest.principal):
+            if is_ordered or rig.pipeline._ready.queued_bytes(modest.principal):
                 break
             await asyncio.sleep(0.001)
     for index in range(2, 10):
         await rig.proposed(index)
-        rig.pipeline.committed([CommittedEntry(index, rig.log.term, b"")])
+        rig.pipeline.on_committed([CommittedEntry(index, rig.log.term, b"")])
     del rig.log.blocks[1]
     cited = [len(cited_sequences(block)) // 8 for block in rig.log.blocks.values()]
     assert sorted(cited) == [1, *[MAX_CITED_RECORDS] * 7]
@@ -313,7 +313,7 @@ def refunds(rig: Rig, party: Party, numbers: range) -> bytes:
     records = b"".join(
         encoded([Refund(SequenceNumber(number), 1, CorrectionReason.OTHER)]) for number in numbers
     )
-    return sealed(rig.world.genesis.ledger_id, party.key, fresh_id(), records)
+    return sign_envelope(rig.world.genesis.ledger_id, party.key, fresh_id(), records)
 
 
 def payment(rig: Rig, payer: Party, *, late: bool = False) -> bytes:
@@ -341,8 +341,8 @@ async def test_a_message_counts_for_who_signed_it_and_not_for_whom_it_quotes(rig
     async with asyncio.timeout(30):
         while not rig.pipeline._ready:  # noqa: ASYNC110 - nobody tells the test
             await asyncio.sleep(0.001)
-    assert rig.pipeline._ready.bytes_of(victim.principal) == 0
-    assert rig.pipeline._ready.bytes_of(greedy.principal) == 2 * len(message) // 3
+    assert rig.pipeline._ready.queued_bytes(victim.principal) == 0
+    assert rig.pipeline._ready.queued_bytes(greedy.principal) == 2 * len(message) // 3
     task.cancel()
 
 
@@ -404,7 +404,7 @@ async def test_a_key_that_is_revoked_is_told_so_and_writes_nothing(rig: Rig) -> 
             until_ns=TimestampNs(0),
             possession=possession,
         )
-        apply(rig.kernel, sealed(ledger_id, party.key, fresh_id(), record.encode(b"")), 1)
+        apply(rig.kernel, sign_envelope(ledger_id, party.key, fresh_id(), record.encode(b"")), 1)
     answer = await rig.submit(payment(rig, replace(party, key=key)))
     assert OUTCOME.unpack(answer.outcomes) == (Code.OK, 0, 1, 0, 0, 0)
     settled = outcome_of(fresh_id(), Code.OK, 1, (0, 0), answer.results)
@@ -482,7 +482,7 @@ async def test_lost_leadership_answers_everything_in_flight_and_later_commits_ha
 async def test_an_entry_replaced_by_another_leaders_is_not_answered_as_ordered(rig: Rig) -> None:
     task = rig.submit(rig.envelope())
     await rig.proposed(1)
-    rig.pipeline.applied(1, rig.log.term + 1, None)
+    rig.pipeline.on_applied(1, rig.log.term + 1, None)
     assert codes(await task) == [Code.UNAVAILABLE]
 
 
@@ -569,8 +569,8 @@ async def test_bad_signatures_bar_the_connection_and_no_other(rig: Rig) -> None:
         bad = bytearray(rig.envelope())
         bad[192] ^= 1
         assert codes(await rig.submit(bytes(bad), "bad")) == [Code.BAD_SIGNATURE]
-    assert rig.pipeline.is_barred("bad")
-    assert not rig.pipeline.is_barred("c1")
+    assert rig.pipeline.is_blocked("bad")
+    assert not rig.pipeline.is_blocked("c1")
 
 
 def test_traffic_is_what_the_world_says() -> None:

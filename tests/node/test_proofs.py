@@ -145,7 +145,7 @@ async def test_a_receipt_shows_the_last_effects_of_too_many() -> None:
         for number in range(1, MAX_PROVED_EFFECTS + 6)
     ]
     effects = [each.encode() for each in (replace(many[0], record_index=0), *many)]
-    shown = proofs._effects(b"".join(effects), 1, account)
+    shown = proofs._prove_effects(b"".join(effects), 1, account)
     assert [Effect.decode(each.data).amount for each in shown] == [each.amount for each in many[5:]]
     root, size = merkle.tree_root(effects), len(effects)
     for each in (shown[0], shown[-1]):
@@ -224,7 +224,7 @@ async def test_questions_without_an_answer(world: World) -> None:
         draft.add(Transfer(alice, bob, 1))
     # One message makes one block, so no tree size falls between the two.
     receipts = await world.client.submit_many([draft.seal() for draft in drafts])
-    leaves = {world.node.store.first_leaf_of(receipt.sequence) for receipt in paid(receipts)}
+    leaves = {world.node.store.first_leaf_index(receipt.sequence) for receipt in paid(receipts)}
     (first_leaf,) = leaves
     assert first_leaf is not None
     code, why = await world.refusal(pb.GetCheckpointRequest(size=first_leaf + 1))
@@ -289,7 +289,7 @@ async def test_a_damaged_leaf_proves_nothing(tmp_path: Path) -> None:
     layout, market, _ = await signed_before(tmp_path / "cluster")
     account, sequence = market.accounts["alice"], market.histories["alice"][-1]
     async with node_at(layout.node_directory(1)) as node:
-        found, leaf = node.reads.find(sequence), node.store.first_leaf_of(sequence)
+        found, leaf = node.reads.find(sequence), node.store.first_leaf_index(sequence)
         assert found is not None
         assert leaf is not None
         await node.proofs.receipt(found, sequence, account)

@@ -22,7 +22,7 @@ async def test_reads_of_one_moment_share_a_request() -> None:
     waiting = [asyncio.create_task(reads.read_index()) for _ in range(100)]
     await turn()
     assert len(asked) == 1
-    reads.answered(asked[0], 7)
+    reads.complete_round(asked[0], 7)
     assert await asyncio.gather(*waiting) == [7] * 100
 
 
@@ -35,15 +35,15 @@ async def test_who_comes_later_waits_for_the_next_request() -> None:
     late = asyncio.create_task(reads.read_index())
     await turn()
     assert len(asked) == 1
-    reads.answered(asked[0], 7)
+    reads.complete_round(asked[0], 7)
     await turn()
     assert early.result() == 7
     assert not late.done()
     assert len(asked) == 2
-    reads.answered(asked[0], 8)  # a stale response is ignored
+    reads.complete_round(asked[0], 8)  # a stale response is ignored
     await turn()
     assert not late.done()
-    reads.answered(asked[1], 9)
+    reads.complete_round(asked[1], 9)
     assert await late == 9
 
 
@@ -61,7 +61,7 @@ async def test_a_lost_request_is_asked_again_for_all(monkeypatch: pytest.MonkeyP
     reads = ReadBatcher(ask)
     waiting = asyncio.create_task(reads.read_index())
     await again.wait()
-    reads.answered(asked[-1], 5)
+    reads.complete_round(asked[-1], 5)
     assert await waiting == 5
     assert len(set(asked)) == len(asked)
 
@@ -73,7 +73,7 @@ async def test_a_change_of_leader_asks_at_once() -> None:
     await turn()
     reads.leader_changed()
     assert len(asked) == 2
-    reads.answered(asked[1], 5)
+    reads.complete_round(asked[1], 5)
     assert await waiting == 5
 
 

@@ -53,7 +53,7 @@ async def test_a_read_that_waits_is_known_and_leaves_nothing_behind():
             await reads.wait_for_sequence(2**63, 0.001)
     assert hurried == [True] * 21
     assert len(reads._by_sequence) <= 2
-    reads.applied(1, 2**40 + 1, 0)
+    reads.on_applied(1, 2**40 + 1, 0)
     await patient
     assert not reads.is_waiting
     reads.close()

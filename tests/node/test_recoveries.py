@@ -30,20 +30,20 @@ from tallystick_ledger.signing.keys import SigningKey
 from tallystick_node.admin.node_recovery import (
     NEW_INCARNATION_FILE,
     PeerUnreachableError,
-    announce,
-    draw_up,
+    announce_recovery,
+    draft_statement,
     find_nodes,
-    finish,
+    finish_recovery,
 )
-from tallystick_node.consensus.stale_replica import is_copy, votes_again
+from tallystick_node.consensus.stale_replica import is_copy, may_vote_again
 from tallystick_node.errors import RecoveryRefusedError
 from tallystick_node.limits import LISTEN_NS
 from tallystick_node.peers import node_recovery as module
-from tallystick_node.peers.health_probes import Moment
+from tallystick_node.peers.health_probes import ClockReading
 from tallystick_node.peers.identity import DATABASE_DIRECTORY, INCARNATION_FILE, RESTORED_FILE
 from tallystick_node.peers.inbound_streams import InboundStreams
 from tallystick_node.peers.incarnations import Incarnations, lost_peers
-from tallystick_node.peers.node_recovery import Operators, Recoveries, Standing
+from tallystick_node.peers.node_recovery import Operators, RecoveryHandler, RecoveryResponse
 from tallystick_node.peers.wire import Hello, PeerRefusalError
 from tallystick_node.storage import HardState, Store
 
@@ -94,7 +94,7 @@ class Node:
 
     def start(self) -> None:
         self.pins = Incarnations(self.store)
-        self.recoveries = Recoveries(
+        self.recoveries = RecoveryHandler(
             self,  # type: ignore[arg-type]
             self.membership,
             self.pins,
@@ -116,14 +116,14 @@ class Node:
 
     # The witness interface.
 
-    def is_original(self) -> bool:
+    def is_known_current(self) -> bool:
         return not self.forgetful
 
-    def heard_ns(self, peer: int) -> int:
+    def last_response_ns(self, peer: int) -> int:
         return self.heard.get(peer, 0)
 
-    def now(self) -> Moment:
-        return Moment(NOW_NS, self.now_ns)
+    def now(self) -> ClockReading:
+        return ClockReading(NOW_NS, self.now_ns)
 
     def on_peer_recovered(self, peer: int) -> None:
         self.renewed.append(peer)
@@ -166,8 +166,10 @@ async def refused(work: Awaitable[object], why: str) -> None:
 async def test_a_peer_comes_back_with_the_incarnation_that_operators_signed(node: Node) -> None:
     assert await node.pins.accepts(2, INCARNATIONS[2])
     recovery = recovery_of(node)
-    answer = Standing.decode(await node.recoveries.answer(2, signed(recovery)))
-    assert answer == Standing(1, recovery.digest, fingerprint(INCARNATIONS[1]), 5, 70, quorum=2)
+    answer = RecoveryResponse.decode(await node.recoveries.handle_request(2, signed(recovery)))
+    assert answer == RecoveryResponse(
+        1, recovery.digest, fingerprint(INCARNATIONS[1]), 5, 70, quorum=2
+    )
     assert (node.ended, node.renewed) == ([2], [2])
     assert not await node.pins.accepts(2, INCARNATIONS[2])
     assert not await node.pins.accepts(2, b"x" * 16)
@@ -181,21 +183,23 @@ async def test_a_peer_comes_back_with_the_incarnation_that_operators_signed(node
 async def test_the_same_word_may_be_brought_again_until_the_peer_is_back(node: Node) -> None:
     """The first announcement may have reached only this node. Later it would be a replay."""
     word = signed(recovery_of(node))
-    await node.recoveries.answer(2, word)
+    await node.recoveries.handle_request(2, word)
     node.restart()
-    await node.recoveries.answer(2, word)
+    await node.recoveries.handle_request(2, word)
     assert await node.pins.accepts(2, NEW)
     node.restart()
-    await refused(node.recoveries.answer(2, word), "already used this recovery")
+    await refused(node.recoveries.handle_request(2, word), "already used this recovery")
 
 
 async def test_an_old_word_is_worth_nothing(node: Node) -> None:
     """This is true even for someone with all the keys and the supposedly lost disk."""
     old = signed(recovery_of(node, number=1, new=b"a" * 16))
-    await node.recoveries.answer(2, old)
-    await node.recoveries.answer(2, signed(recovery_of(node, number=2, new=b"b" * 16)))
+    await node.recoveries.handle_request(2, old)
+    await node.recoveries.handle_request(2, signed(recovery_of(node, number=2, new=b"b" * 16)))
     for _ in range(2):
-        await refused(node.recoveries.answer(2, old), "a newer recovery has already been accepted")
+        await refused(
+            node.recoveries.handle_request(2, old), "a newer recovery has already been accepted"
+        )
         node.restart()
     assert await node.pins.accepts(2, b"b" * 16)
 
@@ -204,29 +208,35 @@ async def test_a_living_node_keeps_its_place(node: Node) -> None:
     """This is true even if all operators have signed and the caller has the node's keys."""
     node.speaking = {2}
     node.heard = {2: node.now_ns}
-    await refused(node.recoveries.answer(2, signed(recovery_of(node))), "node 2 is still running")
-    await refused(node.recoveries.answer(2, b""), "node 2 is still running")
+    await refused(
+        node.recoveries.handle_request(2, signed(recovery_of(node))), "node 2 is still running"
+    )
+    await refused(node.recoveries.handle_request(2, b""), "node 2 is still running")
     node.speaking = set()
-    await node.recoveries.answer(2, signed(recovery_of(node)))
+    await node.recoveries.handle_request(2, signed(recovery_of(node)))
 
 
 async def test_a_node_that_has_just_started_listens_first(node: Node) -> None:
     node.speaking = {2}
     node.restart()
     node.now_ns -= 2 * LISTEN_NS
-    await refused(node.recoveries.answer(2, signed(recovery_of(node))), "node 2 is still running")
+    await refused(
+        node.recoveries.handle_request(2, signed(recovery_of(node))), "node 2 is still running"
+    )
 
 
 async def test_nobody_makes_a_node_forget_itself(node: Node) -> None:
     """A peer presents a recovery of this node, or one that changes this node's incarnation."""
     await refused(
-        node.recoveries.answer(2, signed(recovery_of(node, raft_id=1))), "a different node"
+        node.recoveries.handle_request(2, signed(recovery_of(node, raft_id=1))), "a different node"
     )
     about_both = replace(recovery_of(node, raft_id=1), raft_id=2)
     about_both = replace(
         about_both, incarnations={**about_both.incarnations, 2: fingerprint(b"z" * 16)}
     )
-    await refused(node.recoveries.answer(2, signed(about_both)), "node 1 is known here with")
+    await refused(
+        node.recoveries.handle_request(2, signed(about_both)), "node 1 is known here with"
+    )
     assert (node.ended, node.renewed) == ([], [])
 
 
@@ -234,12 +244,16 @@ async def test_a_recovery_changes_no_other_node(node: Node) -> None:
     assert await node.pins.accepts(3, INCARNATIONS[3])
     recovery = recovery_of(node)
     other = replace(recovery, incarnations={**recovery.incarnations, 3: fingerprint(b"z" * 16)})
-    await refused(node.recoveries.answer(2, signed(other)), "node 3 is known here with a different")
+    await refused(
+        node.recoveries.handle_request(2, signed(other)), "node 3 is known here with a different"
+    )
     same = replace(
         recovery, incarnations={**recovery.incarnations, 2: fingerprint(INCARNATIONS[2])}
     )
     assert await node.pins.accepts(2, INCARNATIONS[2])
-    await refused(node.recoveries.answer(2, signed(same)), "does not give node 2 a new incarnation")
+    await refused(
+        node.recoveries.handle_request(2, signed(same)), "does not give node 2 a new incarnation"
+    )
 
 
 @pytest.mark.parametrize(
@@ -262,7 +276,7 @@ async def test_a_recovery_changes_no_other_node(node: Node) -> None:
 async def test_a_word_for_something_else_is_refused(
     node: Node, change: Callable[[Recovery], Recovery], why: str
 ) -> None:
-    await refused(node.recoveries.answer(2, signed(change(recovery_of(node)))), why)
+    await refused(node.recoveries.handle_request(2, signed(change(recovery_of(node)))), why)
     assert await node.pins.accepts(2, INCARNATIONS[2])
 
 
@@ -270,17 +284,19 @@ async def test_it_takes_the_quorum_of_the_operators_in_office(node: Node) -> Non
     """One operator of two is not enough, and outsiders and revoked keys do not count."""
     recovery, why = recovery_of(node), "2 active operators must sign"
     for operators in ((FIRST,), (FIRST, STRANGER), (STRANGER,)):
-        await refused(node.recoveries.answer(2, signed(recovery, *operators)), why)
+        await refused(node.recoveries.handle_request(2, signed(recovery, *operators)), why)
     revoked = node.offices.pop(PublicKey(SECOND.public_key))
-    await refused(node.recoveries.answer(2, signed(recovery)), why)
+    await refused(node.recoveries.handle_request(2, signed(recovery)), why)
     node.offices[SECOND.public_key] = revoked
     forged = signed(recovery)[:-1] + b"\0"
-    await refused(node.recoveries.answer(2, forged), why)
-    await refused(node.recoveries.answer(2, b"anything"), "invalid (signed|node) recovery")
+    await refused(node.recoveries.handle_request(2, forged), why)
+    await refused(node.recoveries.handle_request(2, b"anything"), "invalid (signed|node) recovery")
     node.quorum = 3
-    await refused(node.recoveries.answer(2, signed(recovery)), "3 active operators must sign")
+    await refused(
+        node.recoveries.handle_request(2, signed(recovery)), "3 active operators must sign"
+    )
     node.quorum = 1  # lowered by a proposal since the genesis
-    await node.recoveries.answer(2, signed(recovery, FIRST))
+    await node.recoveries.handle_request(2, signed(recovery, FIRST))
 
 
 async def at_first_contact(
@@ -296,7 +312,7 @@ async def at_first_contact(
     node.store.pin_incarnation = pin_slowly  # type: ignore[method-assign]
     contact = asyncio.create_task(node.pins.accepts(3, incarnation))
     await asyncio.sleep(0)
-    answers = [asyncio.create_task(node.recoveries.answer(*word)) for word in words]
+    answers = [asyncio.create_task(node.recoveries.handle_request(*word)) for word in words]
     for _ in range(10):
         await asyncio.sleep(0)
     may_end.set()
@@ -322,7 +338,7 @@ async def test_a_node_that_has_forgotten_something_itself_lets_nobody_back(node:
     """Two emptied nodes out of three therefore never form a majority without data."""
     node.forgetful = True
     for request in (b"", signed(recovery_of(node))):
-        await refused(node.recoveries.answer(2, request), "tallystick restore")
+        await refused(node.recoveries.handle_request(2, request), "tallystick restore")
 
 
 async def test_a_stranger_has_no_say(node: Node) -> None:
@@ -346,9 +362,9 @@ async def test_two_of_five_may_be_lost_together(
     word = signed(replace(recovery, incarnations={**recovery.incarnations, 3: LOST}))
     node.speaking = {3}
     node.heard = {3: node.now_ns}
-    await refused(node.recoveries.answer(2, word), "node 3 is still running")
+    await refused(node.recoveries.handle_request(2, word), "node 3 is still running")
     node.speaking = set()
-    await node.recoveries.answer(2, word)
+    await node.recoveries.handle_request(2, word)
     assert not await node.pins.accepts(3, INCARNATIONS[3])
     assert lost_peers(node.store, node.membership.others(1)) == {3}
     assert sorted(node.ended) == [2, 3]
@@ -357,38 +373,40 @@ async def test_two_of_five_may_be_lost_together(
 
 async def test_what_is_drawn_up_is_kept_while_it_is_good(node: Node) -> None:
     """Operators need not sign again after an interrupted command."""
-    standings = {1: Standing(0, bytes(32), fingerprint(INCARNATIONS[1]), 5, 70)}
+    standings = {1: RecoveryResponse(0, bytes(32), fingerprint(INCARNATIONS[1]), 5, 70)}
     standings[3] = replace(standings[1], incarnation=fingerprint(INCARNATIONS[3]), term=8)
 
     async def ask(peer: int, _: bytes) -> bytes:
         return standings[peer].encode()
 
     lost = replace(OWNER, ledger_id=node.ledger_id, raft_id=2, incarnation=NEW)
-    first, _ = await draw_up(lost, (1, 3), ask, NOW_NS)  # type: ignore[arg-type]
+    first, _ = await draft_statement(lost, (1, 3), ask, NOW_NS)  # type: ignore[arg-type]
     assert first == recovery_of(node)
     standings[1] = replace(standings[1], number=1, digest=first.digest)  # node 1 has accepted it
-    again = await draw_up(lost, (1, 3), ask, NOW_NS + 1, first)  # type: ignore[arg-type]
+    again = await draft_statement(lost, (1, 3), ask, NOW_NS + 1, first)  # type: ignore[arg-type]
     assert again == (first, 1)
-    late, _ = await draw_up(lost, (1, 3), ask, NOW_NS + VALID_NS, first)  # type: ignore[arg-type]
+    late, _ = await draft_statement(lost, (1, 3), ask, NOW_NS + VALID_NS, first)  # type: ignore[arg-type]
     assert late.number == 2
-    assert await announce(SignedRecovery(first), (1, 3), ask) == standings[3]
+    assert await announce_recovery(SignedRecovery(first), (1, 3), ask) == standings[3]
     standings[1] = replace(standings[1], restorations="one")
-    work = draw_up(lost, (1, 3), ask, NOW_NS)  # type: ignore[arg-type]
+    work = draft_statement(lost, (1, 3), ask, NOW_NS)  # type: ignore[arg-type]
     await refused(work, "restored from different backups")
 
 
 async def test_a_word_that_another_one_has_overtaken_is_drawn_up_anew(node: Node) -> None:
     """Both recoveries were drafted before either was used, so they have the same number."""
     overtaken, other = recovery_of(node), recovery_of(node, new=b"m" * 16)
-    await node.recoveries.answer(2, signed(other))
+    await node.recoveries.handle_request(2, signed(other))
 
     async def ask(peer: int, request: bytes) -> bytes:
-        answer = Standing.decode(await node.recoveries.answer(2, request))
+        answer = RecoveryResponse.decode(await node.recoveries.handle_request(2, request))
         return replace(answer, incarnation=fingerprint(INCARNATIONS[peer])).encode()
 
     lost = replace(OWNER, ledger_id=node.ledger_id, raft_id=2, incarnation=NEW)
-    drawn_up, _ = await draw_up(lost, (1, 3), ask, NOW_NS, overtaken)  # type: ignore[arg-type]
-    await announce(SignedRecovery(drawn_up).signed_by(FIRST).signed_by(SECOND), (1, 3), ask)
+    drawn_up, _ = await draft_statement(lost, (1, 3), ask, NOW_NS, overtaken)  # type: ignore[arg-type]
+    await announce_recovery(
+        SignedRecovery(drawn_up).signed_by(FIRST).signed_by(SECOND), (1, 3), ask
+    )
     assert await node.pins.accepts(2, NEW)
 
 
@@ -396,12 +414,12 @@ def test_the_new_directory_knows_what_the_others_have_lived_through(tmp_path: Pa
     """It records the latest term, the ledger's restorations, and that its data was lost."""
     lost = replace(OWNER, raft_id=2, incarnation=NEW)
     recovery = Recovery(LedgerId(OWNER.ledger_id), TimestampNs(1), 1, 2, {2: fingerprint(NEW)})
-    standing = Standing(1, bytes(32), bytes(16), 8, 70, "restored once")
+    standing = RecoveryResponse(1, bytes(32), bytes(16), 8, 70, "restored once")
     (tmp_path / NEW_INCARNATION_FILE).write_text(NEW.hex())
-    finish(tmp_path, lost, SignedRecovery(recovery), standing)  # type: ignore[arg-type]
+    finish_recovery(tmp_path, lost, SignedRecovery(recovery), standing)  # type: ignore[arg-type]
     assert (tmp_path / RESTORED_FILE).read_text() == "restored once"
     assert (tmp_path / INCARNATION_FILE).read_text() == NEW.hex()
-    assert not votes_again(tmp_path)
+    assert not may_vote_again(tmp_path)
     assert is_copy(tmp_path)
     store = Store.open(tmp_path / DATABASE_DIRECTORY, lost)
     assert store.recovered.hard_state == HardState(8, 0, 0)
@@ -419,15 +437,15 @@ async def test_a_recovery_names_all_nodes_of_today(node: Node) -> None:
     """A recovery that omits a node, or predates its joining, could bypass that node."""
     before = recovery_of(node)
     node.recoveries.change_members(with_fourth(node))
-    await refused(node.recoveries.answer(2, signed(before)), "disagree on the membership")
+    await refused(node.recoveries.handle_request(2, signed(before)), "disagree on the membership")
     now = replace(before, incarnations={**before.incarnations, 4: fingerprint(INCARNATIONS[4])})
-    answer = Standing.decode(await node.recoveries.answer(2, signed(now)))
+    answer = RecoveryResponse.decode(await node.recoveries.handle_request(2, signed(now)))
     assert Membership.from_rows(node.genesis, answer.nodes).members.keys() == {1, 2, 3, 4}
     assert not await node.pins.accepts(4, NEW)
 
 
 async def test_who_joins_after_a_recovery_is_taken_with_its_first_incarnation(node: Node) -> None:
-    await node.recoveries.answer(2, signed(recovery_of(node)))
+    await node.recoveries.handle_request(2, signed(recovery_of(node)))
     assert await node.pins.accepts(4, INCARNATIONS[4])
     assert not await node.pins.accepts(4, NEW)
 
@@ -438,7 +456,7 @@ async def test_a_lost_node_finds_those_that_came_later(node: Node) -> None:
     member = fourth.members[3]
     keys = NodeKeys(member.transport_identity, member.ledger_key, member.cosigner_key)
     newest = fourth.after(Members(NodeRole.GONE, 3, fourth.number + 1, keys))
-    standing = Standing(0, bytes(32), fingerprint(INCARNATIONS[1]), 5, 70)
+    standing = RecoveryResponse(0, bytes(32), fingerprint(INCARNATIONS[1]), 5, 70)
     known = {1: fourth.table, 4: replace(newest, rows=b"").table}
 
     async def ask(members: Mapping[int, Member], peer: int, _: bytes) -> bytes:

@@ -15,7 +15,7 @@ from grpc_reflection.v1alpha.reflection_pb2 import (
 
 from tallystick_node.clients import reflection
 from tallystick_node.clients.access import RULES
-from tallystick_node.clients.grpc_server import client_server
+from tallystick_node.clients.grpc_server import create_client_server
 from tallystick_node.fair_queue import ConnectionTable
 
 PATH = "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo"
@@ -24,8 +24,8 @@ Call = aio.StreamStreamCall[bytes, bytes]
 
 @pytest_asyncio.fixture
 async def channel() -> AsyncIterator[aio.Channel]:
-    server = client_server(ConnectionTable())
-    reflection.offer_reflection(server)
+    server = create_client_server(ConnectionTable())
+    reflection.enable_reflection(server)
     port = server.add_insecure_port("localhost:0")
     await server.start()
     async with aio.insecure_channel(f"localhost:{port}") as opened:

@@ -19,9 +19,9 @@ from tests.node.store_tools import (
 )
 
 from tallystick_node.admin.repair import NoAnswerError, repair, repair_entries
-from tallystick_node.applying.segment_writer import Cutter
+from tallystick_node.applying.segment_writer import SegmentBuilder
 from tallystick_node.errors import DamagedLogError, StartRefusedError
-from tallystick_node.peers.grpc_streams import channel_to
+from tallystick_node.peers.grpc_streams import open_peer_channel
 from tallystick_node.peers.wire import ENTRY, REFUSAL_KEY, SERVICE, Hello
 from tallystick_node.storage import Store
 from tallystick_node.storage.row_encoding import index_key
@@ -113,8 +113,8 @@ async def test_a_damaged_segment_is_put_back(tmp_path: Path) -> None:
     """The lost data comes from one node, and is accepted only if it matches the original."""
     store = new_store(tmp_path)
     append(store, [entry(index, size=100 * index) for index in range(1, LAST + 1)], commit=LAST)
-    cutter = Cutter(store, segment_entries=5)
-    while cutter.seal_some(LAST):
+    cutter = SegmentBuilder(store, segment_entries=5)
+    while cutter.write_next_batch(LAST):
         pass
     store.segments.paths()[1].unlink()
     peers = peers_with(lambda index: has_all(index) if index < 9 else b"something else", has_all)
@@ -200,7 +200,7 @@ async def _ask(target: Node, asks: Node, key: bytes, *, raft_id: int) -> aio.Aio
     """Returns the outcome of a request with one node's certificate and another's name."""
     identity = asks.identity
     hello = Hello(identity.ledger_id, raft_id, identity.incarnation)
-    async with channel_to(identity, target.raft_id, target.config.listen_peer) as channel:
+    async with open_peer_channel(identity, target.raft_id, target.config.listen_peer) as channel:
         call: aio.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(f"/{SERVICE}/{ENTRY}")
         with pytest.raises(aio.AioRpcError) as caught:
             await call(key, metadata=hello.metadata(), timeout=10)

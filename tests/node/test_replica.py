@@ -14,7 +14,7 @@ from tallystick_node.consensus import read_index
 from tallystick_node.consensus.replica import Role
 from tallystick_node.errors import NoQuorumError, NotLeaderError, ProposalRefusedError
 from tallystick_node.storage import disk_space
-from tallystick_node.storage.disk_space import Fill
+from tallystick_node.storage.disk_space import UsageLevel
 
 
 @pytest_asyncio.fixture
@@ -173,7 +173,7 @@ async def test_a_stopping_leader_hands_over(cluster: Cluster) -> None:
     first = await cluster.leader()
     await cluster.until_all_have(blocks)
     term = first.running.term
-    await first.running.hand_over()
+    await first.running.transfer_leadership()
     assert first.running.role is not Role.LEADER
     second = await cluster.leader()
     assert second.running.term > term
@@ -191,14 +191,14 @@ async def test_a_leader_that_has_just_counted_its_followers_hands_over(
     await cluster.until_all_have(await cluster.commit(1))
     leader = await cluster.leader()
     consensus = leader.running._consensus
-    hand_over, asked = consensus.hand_over, []
+    hand_over, asked = consensus.transfer_leadership, []
 
     def nobody_at_first() -> int:
         asked.append(1)
         return hand_over() if len(asked) > 1 else 0
 
-    monkeypatch.setattr(consensus, "hand_over", nobody_at_first)
-    await leader.running.hand_over()
+    monkeypatch.setattr(consensus, "transfer_leadership", nobody_at_first)
+    await leader.running.transfer_leadership()
     assert leader.running.role is not Role.LEADER
     assert len(asked) > 1
 
@@ -237,7 +237,7 @@ async def test_small_disks_take_blocks_until_they_are_full(cluster, monkeypatch)
         disk_space, "os", SimpleNamespace(**vars(os) | {"statvfs": lambda _: small})
     )
     await cluster.start()
-    assert {node.store.room.measure() for node in cluster.up} == {Fill.LOW}
+    assert {node.store.room.measure() for node in cluster.up} == {UsageLevel.LOW}
     await cluster.until_all_have(await cluster.commit(3))
 
 

@@ -24,7 +24,7 @@ from tallystick_cluster.layout import OPERATOR_KEY_FILE, ClusterLayout, create_c
 from tallystick_ledger.governance.node_recovery import VALID_NS
 from tallystick_ledger.proofs.signed_notes import KeyType, Note, NoteKey
 from tallystick_ledger.signing.keys import SigningKey
-from tallystick_node.admin.audit import Audited, audit
+from tallystick_node.admin.audit import AuditResult, audit
 from tallystick_node.backups import final_backup
 from tallystick_node.backups.files import Backup, BackupError
 from tallystick_node.config import CONFIG_FILE
@@ -49,14 +49,14 @@ async def test_nodes_that_start_again_have_not_ended(
         market = await new_market(client)
     add(Options(), directory, node=home)
     backup = Backup(directory)
-    ends = final_backup.add_all(backup, {1: home}, threads=1)
+    ends = final_backup.append_newest_log(backup, {1: home}, threads=1)
     text = decided(layout.operator_key, backup).text
     async with node_at(home), client_of(layout) as client:
         with pytest.raises(StartRefusedError):
-            final_backup.sign_for_all(text, backup, {1: home}, ends)
+            final_backup.retire_nodes_and_sign(text, backup, {1: home}, ends)
         await history_tools.pay(client, market, 1)
     with pytest.raises(BackupError, match="has run since its log was backed up"):
-        final_backup.sign_for_all(text, backup, {1: home}, ends)
+        final_backup.retire_nodes_and_sign(text, backup, {1: home}, ends)
     assert not (home / REPLACED_FILE).exists()
 
     # A crash before the decision is written: the node stays down, and the command is repeated.
@@ -82,12 +82,12 @@ async def test_nodes_that_the_back_up_does_not_know_yet_may_have_more(
     def add_log(_store: object, _identity: object, to: Backup, *_: object, **__: object) -> None:
         to.contents = replace(to.contents, members=("4 joins",))
 
-    monkeypatch.setattr(final_backup, "add_log_of", add_log)
+    monkeypatch.setattr(final_backup, "append_node_log", add_log)
     with pytest.raises(BackupError, match="the membership has changed"):
-        final_backup.add_all(backup, {1: home}, threads=1)
+        final_backup.append_newest_log(backup, {1: home}, threads=1)
 
 
-def after_an_order(*args: Any, **more: Any) -> Audited:
+def after_an_order(*args: Any, **more: Any) -> AuditResult:
     """Runs an audit that reports a quorum raised since the genesis."""
     return replace(audit(*args, **more), operator_quorum=2)
 
@@ -125,7 +125,7 @@ async def test_a_decision_is_for_one_time(
             restore(Options(), directory, [new])
     later_ns = time.time_ns() + VALID_NS
 
-    def audit_for_three_days(*arguments: Any, **options: Any) -> Audited:
+    def audit_for_three_days(*arguments: Any, **options: Any) -> AuditResult:
         monkeypatch.setattr(time, "time_ns", lambda: later_ns)
         return audit(*arguments, **options)
 

@@ -31,7 +31,7 @@ from tallystick_ledger.state_rows import (
     split_rows,
 )
 from tallystick_ledger.state_rows.read_permissions import READERS
-from tallystick_node.clients.access import Reader, Sight
+from tallystick_node.clients.access import Reader, ReaderView
 from tallystick_node.clients.audited_calls import AuditedCalls
 from tallystick_node.clients.rows_service import RowService
 from tallystick_node.errors import DeniedError, UnauthenticatedError
@@ -140,7 +140,7 @@ def test_each_scope_sees_what_the_table_says(table: Table) -> None:
     of_accounts = {Scope.OWNER, Scope.SPEND, Scope.METER, Scope.READ}
     for scope in Scope:
         place = 2 if scope is Scope.AUDIT else scope not in of_accounts
-        sight, sees = Sight(kernel, Reader(ALICE, scope)), SEES[table][place]
+        sight, sees = ReaderView(kernel, Reader(ALICE, scope)), SEES[table][place]
         if sees is Sees.NOTHING:
             with pytest.raises(DeniedError):
                 sight.rows(table, b"")
@@ -223,7 +223,7 @@ def test_strangers_cannot_tell_what_exists(scope: Scope) -> None:
             return str(error)
 
     kernel, _, keys = ledgers()[-1]
-    sight = Sight(kernel, Reader(PrincipalId(STRANGER), scope))
+    sight = ReaderView(kernel, Reader(PrincipalId(STRANGER), scope))
     for table in {table for table in READERS if not READERS[table].everybody}:
         there = b"".join(keys[table])
         absent = bytes(each ^ 0xA5 for each in there)
@@ -260,7 +260,7 @@ def traced(kernel: Kernel, request: pb.GetRowsRequest) -> AuditRead:
     """Returns the audit log entry for this request by an AUDIT key."""
     noted: list[AuditRead] = []
     answer = pb.GetRowsResponse(rows=kernel.rows(request.table, request.keys))
-    AuditedCalls(kernel, noted.append, lambda *_: None).saw(
+    AuditedCalls(kernel, noted.append, lambda *_: None).log_call(
         PublicKey(bytes(32)), "GetRows", request, answer
     )
     return noted[0]

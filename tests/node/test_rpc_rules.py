@@ -10,7 +10,7 @@ from grpc_reflection.v1alpha import reflection_pb2
 
 from tallystick_node.app import Node
 from tallystick_node.clients.access import RULES
-from tallystick_node.clients.grpc_server import client_server
+from tallystick_node.clients.grpc_server import create_client_server
 from tallystick_node.clients.read_service import ReadService
 from tallystick_node.fair_queue import ConnectionTable
 from tallystick_proto.v1 import ledger_pb2, monitoring_pb2, peer_pb2
@@ -44,7 +44,7 @@ async def test_a_method_without_a_rule_is_not_served(monkeypatch: pytest.MonkeyP
         del context
         return request
 
-    server = client_server(ConnectionTable())
+    server = create_client_server(ConnectionTable())
     handler: grpc.RpcMethodHandler[Any, Any] = grpc.unary_unary_rpc_method_handler(echo)
     methods = {"Ruled": handler, "Forgotten": handler}
     server.add_generic_rpc_handlers((grpc.method_handlers_generic_handler("a.B", methods),))

@@ -14,7 +14,7 @@ from tests.node.backup_tools import SignedLog
 from tallystick_admin import s3_storage
 from tallystick_node.backups.files import CONTENTS_FILE, Backup
 from tallystick_node.backups.storage import StorageError
-from tallystick_node.backups.writer import Writer
+from tallystick_node.backups.writer import BackupWriter
 
 
 def error(status, code):
@@ -78,7 +78,7 @@ def back_up_twice(bucket):
     log = SignedLog(2)
     Backup.create(bucket(), log.genesis)
     for count in (1, 2):
-        with closing(Writer(Backup(bucket()))) as writer:
+        with closing(BackupWriter(Backup(bucket()))) as writer:
             log.extend(writer, count)
     return log.blocks_in(Backup(bucket()))
 

@@ -8,7 +8,7 @@ import pytest
 from tests.node.store_tools import append, break_payload, entry, new_store
 
 from tallystick_node.applying import segment_writer
-from tallystick_node.applying.segment_writer import Cutter, Sealer
+from tallystick_node.applying.segment_writer import SegmentArchiver, SegmentBuilder
 from tallystick_node.environment import THIS_MACHINE
 from tallystick_node.limits import BUSY_SEALING_SHARE, SEALING_SHARE
 from tallystick_node.storage import Store
@@ -30,11 +30,11 @@ async def until(condition: Callable[[], bool]) -> None:
 
 
 async def test_it_seals_what_is_applied_and_no_more(store: Store) -> None:
-    running = Sealer(store, 17, THIS_MACHINE, segment_entries=5)
-    await until(lambda: store.open_from == 16)
+    running = SegmentArchiver(store, 17, THIS_MACHINE, segment_entries=5)
+    await until(lambda: store.first_unsealed_index == 16)
     for index in range(18, 33):
-        running.applied(index, 100)
-    await until(lambda: store.open_from == 31)
+        running.on_applied(index, 100)
+    await until(lambda: store.first_unsealed_index == 31)
     await running.stop()
     assert [payload for _, payload in store.payloads(1, 41)] == [
         entry(index).payload for index in range(1, 41)
@@ -45,45 +45,45 @@ async def test_it_seals_what_is_applied_and_no_more(store: Store) -> None:
 async def test_it_leaves_the_processor_to_payments_that_it_cannot_keep_up_with(
     store: Store,
 ) -> None:
-    running = Sealer(store, 0, THIS_MACHINE)
+    running = SegmentArchiver(store, 0, THIS_MACHINE)
     running._is_busy = True  # no new work starts
     running._started_s, running._took_s = 100.0, 0.02  # for a MiB
-    running.applied(1, 4 << 20)
-    assert running._share(101.0) == SEALING_SHARE
-    running.applied(2, 2 << 20)
-    assert running._share(101.0) == BUSY_SEALING_SHARE
-    assert running._share(102.0) == SEALING_SHARE
+    running.on_applied(1, 4 << 20)
+    assert running._cpu_share(101.0) == SEALING_SHARE
+    running.on_applied(2, 2 << 20)
+    assert running._cpu_share(101.0) == BUSY_SEALING_SHARE
+    assert running._cpu_share(102.0) == SEALING_SHARE
     await running.stop()
     store.close()
 
 
 def test_a_segment_ends_where_its_payloads_have_so_many_bytes(store: Store) -> None:
-    cutter = Cutter(store, segment_entries=25, segment_bytes=950)
-    while cutter.seal_some(35):
+    cutter = SegmentBuilder(store, segment_entries=25, segment_bytes=950)
+    while cutter.write_next_batch(35):
         pass
     cutter.close()
-    assert store.open_from == 31
+    assert store.first_unsealed_index == 31
     assert len(store.segments.paths()) == 3
     store.close()
 
 
 async def test_damage_ends_the_sealing_and_not_the_node(store: Store) -> None:
     break_payload(store, 8, None)
-    running = Sealer(store, 40, THIS_MACHINE, segment_entries=5)
+    running = SegmentArchiver(store, 40, THIS_MACHINE, segment_entries=5)
     await asyncio.sleep(0.1)
-    running.applied(41, 100)
+    running.on_applied(41, 100)
     await running.stop()
-    assert store.open_from == 1
+    assert store.first_unsealed_index == 1
     store.close()
 
 
 async def test_it_waits_for_room(store: Store, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(segment_writer, "DISK_CHECK_S", 0.05)
     monkeypatch.setattr(store.room, "has_room", lambda _: False)
-    running = Sealer(store, 40, THIS_MACHINE, segment_entries=5)
+    running = SegmentArchiver(store, 40, THIS_MACHINE, segment_entries=5)
     await asyncio.sleep(0.2)
-    assert store.open_from == 1
+    assert store.first_unsealed_index == 1
     monkeypatch.undo()
-    await until(lambda: store.open_from == 41)
+    await until(lambda: store.first_unsealed_index == 41)
     await running.stop()
     store.close()

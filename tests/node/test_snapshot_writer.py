@@ -10,7 +10,7 @@ from tests.core import ledger_world as world
 from tests.node.store_tools import new_store
 
 from tallystick_node.applying.apply import apply_entry
-from tallystick_node.applying.history_index import History
+from tallystick_node.applying.history_index import HistoryIndex
 from tallystick_node.applying.snapshot_writer import SnapshotWriter
 from tallystick_node.environment import THIS_MACHINE
 from tallystick_node.storage import Store
@@ -30,7 +30,7 @@ class Node:
         self.start()
 
     def start(self) -> None:
-        self.history = History(self.kernel, self.store)
+        self.history = HistoryIndex(self.kernel, self.store)
         self.saver = SnapshotWriter(
             self.kernel, self.store, self.history, self.checkpoint_every_bytes, THIS_MACHINE
         )
@@ -46,7 +46,7 @@ class Node:
         )
         assert apply_entry(self.kernel, self.store, self.index, block) is not None
         digest = self.kernel.state_digest()
-        self.saver.applied(self.index, log_bytes)
+        self.saver.on_applied(self.index, log_bytes)
         return digest
 
     def stop(self) -> None:
@@ -55,7 +55,7 @@ class Node:
 
 def saved(store: Store) -> tuple[int, bytes]:
     """Returns the index and digest of the newest snapshot."""
-    found = store.load_checkpoint()
+    found = store.load_snapshot()
     assert found is not None
     return found[0], Kernel.restore(GENESIS, found[1]).state_digest()
 
@@ -64,18 +64,18 @@ def test_blocks_are_applied_while_a_checkpoint_is_written(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     node = Node(tmp_path, checkpoint_every_bytes=100)
-    may_write, write = threading.Event(), node.store.write_checkpoint
+    may_write, write = threading.Event(), node.store.write_snapshot
 
     def write_later(index: int, state: bytes | Checkpoint) -> None:
         may_write.wait()
         write(index, state)
 
-    monkeypatch.setattr(node.store, "write_checkpoint", write_later)
+    monkeypatch.setattr(node.store, "write_snapshot", write_later)
     node.tick(99)
     digest = node.tick(1)
     for _ in range(5):
         assert node.tick(1) != digest
-    assert node.store.load_checkpoint() is None
+    assert node.store.load_snapshot() is None
     may_write.set()
     node.stop()
     assert saved(node.store) == (2, digest)

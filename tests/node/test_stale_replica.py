@@ -18,10 +18,10 @@ def test_a_node_in_doubt_elects_nobody_who_may_lack_what_it_has_forgotten(net: N
     doubt = StaleReplicaGuard({1, 3})
     net[2].shell.set_stale_guard(doubt)
     net.cut_off = {1}
-    doubt.heard(3, 0, (0, 0))
+    doubt.record_response(3, 0, (0, 0))
     net.tick(100)
     assert Role.LEADER not in net.roles()
-    doubt.heard(1, 0, (0, 0))
+    doubt.record_response(1, 0, (0, 0))
     assert net.elect(among=(2, 3)) in net.shells.values()
 
 
@@ -41,9 +41,9 @@ def test_a_ledger_that_was_restored_as_a_whole_goes_on(net: Net) -> None:
     for each, shell in net.shells.items():
         doubt = StaleReplicaGuard(set(NODES) - {each})
         for peer in set(NODES) - {each}:
-            doubt.heard(peer, *ends[peer])
+            doubt.record_response(peer, *ends[peer])
         shell.shell.set_stale_guard(doubt)
-        shell.shell.unreachable(first.raft_id)
+        shell.shell.on_unreachable(first.raft_id)
     net.tick(40)  # the former leader has stepped down
     net.cut_off = set()
     assert net.elect().raft_id != rest[0].raft_id
@@ -55,48 +55,48 @@ def test_a_follower_that_must_not_lead_votes_for_the_next_leader(net):
     quiet, other = net.others(leader)
     net.cut_off = {leader.raft_id}
     for _ in range(100):
-        quiet.shell.fall_silent()
+        quiet.shell.step_down()
         net.tick(1)
     assert other.shell.role is Role.LEADER
 
 
 def test_a_stale_replica_does_not_wait_for_a_node_that_all_others_have_removed() -> None:
     guard = StaleReplicaGuard({2, 3, 5})
-    guard.heard(2, 4, (4, 10))
-    guard.heard(3, 4, (4, 10), removed={5})
-    assert guard.silent == (5,), "one peer's word is not enough while another disagrees"
-    guard.heard(2, 6, (6, 30), removed={5})
-    assert guard.silent == ()
+    guard.record_response(2, 4, (4, 10))
+    guard.record_response(3, 4, (4, 10), removed={5})
+    assert guard.unreported_peers == (5,), "one peer's word is not enough while another disagrees"
+    guard.record_response(2, 6, (6, 30), removed={5})
+    assert guard.unreported_peers == ()
     assert not guard.may_follow(5)
-    assert not guard.allows(7, (4, 10)), "the candidate may lack what only node 5 had reported"
-    guard.heard(2, 9, (9, 90), removed={5})
-    assert guard.allows(7, (6, 30))
+    assert not guard.may_vote(7, (4, 10)), "the candidate may lack what only node 5 had reported"
+    guard.record_response(2, 9, (9, 90), removed={5})
+    assert guard.may_vote(7, (6, 30))
 
 
 def test_a_stale_replica_waits_for_the_node_that_replaced_a_removed_one() -> None:
     """This node and node 4 may have committed entries that node 2 lacks."""
     guard = StaleReplicaGuard({2, 3})
-    guard.heard(2, 4, (4, 10), members={2, 4}, removed={3})
-    guard.change_others({2, 3})
-    assert guard.silent == (4,)
+    guard.record_response(2, 4, (4, 10), members={2, 4}, removed={3})
+    guard.set_peers({2, 3})
+    assert guard.unreported_peers == (4,)
     assert guard.peers >= {2, 4}, "node 2 may yet report that node 4 was removed"
-    guard.heard(4, 4, (4, 11), members={2, 4}, removed={3})
-    assert not guard.allows(5, (4, 10))
-    assert guard.allows(5, (4, 11))
+    guard.record_response(4, 4, (4, 11), members={2, 4}, removed={3})
+    assert not guard.may_vote(5, (4, 10))
+    assert guard.may_vote(5, (4, 11))
 
 
 def test_a_stale_replica_waits_for_nodes_that_joined_after_the_copy() -> None:
     """Nodes 4 and 5 were a majority of five together with this node."""
     guard = StaleReplicaGuard({2, 3})
     for peer in (2, 3):
-        guard.heard(peer, 4, (4, 10), members={2, 3, 4, 5})
-    assert guard.silent == (4, 5)
+        guard.record_response(peer, 4, (4, 10), members={2, 3, 4, 5})
+    assert guard.unreported_peers == (4, 5)
 
 
 def test_a_lagging_replacement_can_report_the_removal_later() -> None:
     guard = StaleReplicaGuard({2, 3})
-    guard.heard(2, 4, (4, 10), members={2, 4}, removed={3})
-    guard.heard(4, 4, (4, 9), members={2, 3, 4})
-    assert (guard.silent, 4 in guard.peers) == ((3,), True)
-    guard.heard(4, 4, (4, 10), members={2, 4}, removed={3})
-    assert guard.silent == ()
+    guard.record_response(2, 4, (4, 10), members={2, 4}, removed={3})
+    guard.record_response(4, 4, (4, 9), members={2, 3, 4})
+    assert (guard.unreported_peers, 4 in guard.peers) == ((3,), True)
+    guard.record_response(4, 4, (4, 10), members={2, 4}, removed={3})
+    assert guard.unreported_peers == ()

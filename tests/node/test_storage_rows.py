@@ -24,7 +24,7 @@ def test_rows_of_the_first_release_are_read() -> None:
 def test_a_row_finds_each_change(monkeypatch: pytest.MonkeyPatch, size: int, lanes: bool) -> None:
     monkeypatch.setattr(row_encoding, "_HAS_LANES", lanes)
     payload = PAYLOAD[:size]
-    meta = EntryMeta.of(LogEntry(1, 3, payload))
+    meta = EntryMeta.from_entry(LogEntry(1, 3, payload))
     assert meta.kind is (DigestKind.TREE if lanes and size >= 32_768 else DigestKind.SHA_256)
     monkeypatch.setattr(
         row_encoding, "_HAS_LANES", not lanes
@@ -38,7 +38,7 @@ def test_a_row_finds_each_change(monkeypatch: pytest.MonkeyPatch, size: int, lan
 
 
 def test_an_unknown_kind_of_digest_is_no_row() -> None:
-    row = EntryMeta.of(LogEntry(1, 1, b"")).encode()
+    row = EntryMeta.from_entry(LogEntry(1, 1, b"")).encode()
     for wrong in (row[:-1], row + b"\x02", row + b"\x01\x00"):
         with pytest.raises(ValueError, match=r"size|DigestKind"):
             EntryMeta.decode(wrong)

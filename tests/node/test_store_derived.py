@@ -55,8 +55,8 @@ def test_a_replay_does_not_forget_what_was_committed(tmp_path: Path) -> None:
     """Raft's internal entries write no rows, so only the snapshot shows they were applied."""
     store = new_store(tmp_path)
     append(store, [entry(1), entry(2), entry(3)], commit=1)
-    store.note_applied(3)
-    store.write_checkpoint(3, b"state")
+    store.record_applied(3)
+    store.write_snapshot(3, b"state")
     store = reopen(store, tmp_path)
     store.write_applied(2, first_sequence=1, timestamp_ns=1, rows=b"", ids=b"")
     store = reopen(store, tmp_path)
@@ -182,15 +182,15 @@ def test_a_lookup_does_not_read_runs_that_cannot_match(
 def test_the_newest_checkpoint_is_loaded_and_two_are_kept(tmp_path: Path) -> None:
     store = new_store(tmp_path)
     append(store, [entry(index) for index in range(1, 10)])
-    assert store.load_checkpoint() is None
+    assert store.load_snapshot() is None
     for index in (3, 5, 8):
-        store.note_applied(index)
-        store.write_checkpoint(index, b"state %d " % index * 1000)
-    assert store.load_checkpoint() == (8, b"state 8 " * 1000)
+        store.record_applied(index)
+        store.write_snapshot(index, b"state %d " % index * 1000)
+    assert store.load_snapshot() == (8, b"state 8 " * 1000)
     assert len(list((tmp_path / "checkpoints").iterdir())) == 2
     store = reopen(store, tmp_path)
     assert store.commit_index == 8
-    assert store.load_checkpoint() == (8, b"state 8 " * 1000)
+    assert store.load_snapshot() == (8, b"state 8 " * 1000)
     store.close()
 
 
@@ -209,7 +209,7 @@ def test_a_damaged_checkpoint_gives_way_to_the_older(tmp_path: Path, damage: str
             "empty": b"",
         }[damage]
     )
-    assert checkpoints.damaged() == [newest]
+    assert checkpoints.damaged_files() == [newest]
     assert checkpoints.newest() == (3, b"older state" * 100)
 
 
@@ -231,7 +231,7 @@ checkpoints.write(5, b"newer state" * 100)
     assert done.returncode == -9
     checkpoints = Snapshots(tmp_path)
     assert checkpoints.newest() == (3, b"older state" * 100)
-    assert checkpoints.damaged() == []
+    assert checkpoints.damaged_files() == []
     checkpoints.write(6, b"next")
     assert checkpoints.newest() == (6, b"next")
 
@@ -252,7 +252,7 @@ def test_a_checkpoint_makes_the_rows_before_it_durable(
         sync()
 
     monkeypatch.setattr(store._database, "sync", watched_sync)
-    store.write_checkpoint(2, b"state")
+    store.write_snapshot(2, b"state")
     assert synced_at
     assert synced_at[0] >= written
     store.close()
@@ -274,9 +274,9 @@ def test_the_first_incarnation_stays_pinned(tmp_path: Path) -> None:
 def test_a_flipped_bit_in_a_checkpoint_file_is_noticed_by_the_store(tmp_path: Path) -> None:
     store = new_store(tmp_path)
     append(store, [entry(1)])
-    store.write_checkpoint(1, b"only state" * 50)
+    store.write_snapshot(1, b"only state" * 50)
     flip(next((tmp_path / "checkpoints").iterdir()), b"only state")
-    assert store.load_checkpoint() is None
+    assert store.load_snapshot() is None
     store = reopen(store, tmp_path)
     assert store.recovered.last_index == 1
     store.close()

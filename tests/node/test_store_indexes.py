@@ -8,14 +8,14 @@ from tests.node.store_tools import OWNER, append, entry, flip, leave_uncompresse
 
 from tallystick_node.errors import UnreadableIndexError
 from tallystick_node.storage import Store
-from tallystick_node.storage.history import Catalogue, Run
+from tallystick_node.storage.history import RunCatalog, SortedRun
 from tallystick_node.storage.indexes import REBUILD_FILE
 from tallystick_node.storage.merkle_tree import Leaves
 
 ALICE = b"A" * 16
 ID = (1000 << 80 | 5).to_bytes(16, "little")
 NAME = b"N" * 16
-RUN = Run(1, 1, 9, is_complete=True)
+RUN = SortedRun(1, 1, 9, is_complete=True)
 # The content of each column family, and every function that reads it.
 READS: dict[str, tuple[bytes, tuple[Callable[[Store], object], ...]]] = {
     "applied": (b"what applying made", (lambda store: store.applied_rows(2),)),
@@ -23,7 +23,7 @@ READS: dict[str, tuple[bytes, tuple[Callable[[Store], object], ...]]] = {
         (77_777).to_bytes(8, "big"),
         (
             lambda store: store.index_of_sequence(5),
-            lambda store: store.first_leaf_of(5),
+            lambda store: store.first_leaf_index(5),
             lambda store: store.sequence_of_time(77_777, 9),
         ),
     ),
@@ -71,7 +71,7 @@ def store(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Store:
         leaves=Leaves(0, b"H" * 32, b""),
     )
     store.write_pages(RUN, [(b"K" * 24, b"a page", 1)])
-    store.publish(Catalogue(8, (RUN,)))
+    store.publish(RunCatalog(8, (RUN,)))
     return reopen(store, tmp_path)  # flushes all column families
 
 
@@ -122,6 +122,6 @@ def test_damage_that_a_merge_of_files_meets_is_mended_by_the_next_start(
 
 def test_an_index_that_could_not_be_opened_is_kept(tmp_path: Path, store: Store) -> None:
     with pytest.raises(UnreadableIndexError):
-        store._database.ids.unreadable(OSError("IO error: Too many open files"))
+        store._database.ids.raise_unreadable(OSError("IO error: Too many open files"))
     assert not (tmp_path / REBUILD_FILE).exists()
     store.close()

@@ -50,8 +50,8 @@ def filled(directory: Path) -> Store:
 
 def write_next(store: Store, last: int) -> Segment:
     """Writes the next segment file."""
-    writer = store.segments.begin()
-    for one in store.entries(store.open_from, last + 1, max_bytes=1 << 40):
+    writer = store.segments.start_segment()
+    for one in store.entries(store.first_unsealed_index, last + 1, max_bytes=1 << 40):
         writer.add(one)
     return writer.finish()
 
@@ -72,7 +72,7 @@ def test_sealed_entries_are_read_like_others(tmp_path: Path) -> None:
     store = filled(tmp_path)
     seal(store, 9, 10, 24)
     for _ in range(2):
-        assert (store.is_whole, store.open_from, store.last_index) == (True, 25, LAST)
+        assert (store.is_whole, store.first_unsealed_index, store.last_index) == (True, 25, LAST)
         assert read_all(store) == each_entry()
         assert [index for index, _ in store.payloads(5, 28)] == list(range(5, 28))
         assert store.payload(10) == each_entry()[9].payload
@@ -96,7 +96,7 @@ def test_segments_that_do_not_count_are_ignored(tmp_path: Path) -> None:
     seal(store, 9)
     write_next(store, 20)  # the process died before the store relied on it
     store = reopen(store, tmp_path)
-    assert store.open_from == 10
+    assert store.first_unsealed_index == 10
     seal(store, 24)
     assert read_all(store) == each_entry()
     assert [path.name[:20] for path in store.segments.paths()] == ["0" * 19 + "1", "0" * 18 + "10"]
@@ -185,13 +185,13 @@ def test_a_crash_at_any_step_loses_nothing(tmp_path: Path, when: str) -> None:
     if "power fails" in when:
         shorten(wal_files(tmp_path)[-1], 10)
     store = Store.open(tmp_path, OWNER)
-    assert store.open_from == open_from
+    assert store.first_unsealed_index == open_from
     assert read_all(store) == each_entry()
     if open_from == 10:
         seal(store, 24)
     free(store)
     store = reopen(store, tmp_path)
-    assert store.open_from == 25
+    assert store.first_unsealed_index == 25
     assert read_all(store) == each_entry()
     store.close()
 
@@ -224,11 +224,11 @@ def test_a_damaged_segment_is_found_and_put_back(
     assert store.payload(9) == each_entry()[8].payload
     with pytest.raises(DamagedLogError) as caught:
         read_all(store)
-    lost = store.lost_with(caught.value.index)
+    lost = store.indexes_to_repair(caught.value.index)
     assert lost == [*range(10, 25)]
     payloads = {index: each_entry()[index - 1].payload for index in lost}
-    assert not store.put_back(payloads | {12: b"something else"})
-    assert store.put_back(payloads)
+    assert not store.restore_payloads(payloads | {12: b"something else"})
+    assert store.restore_payloads(payloads)
     assert store.segments.paths()[1].read_bytes() == whole
     assert read_all(store) == each_entry()
     store.close()
@@ -239,7 +239,7 @@ def test_a_damaged_row_is_not_sealed(tmp_path: Path) -> None:
     break_payload(store, 7, b"something else")
     with pytest.raises(DamagedLogError):
         seal(store, 9)
-    assert store.open_from == 1
+    assert store.first_unsealed_index == 1
     store.close()
 
 

@@ -24,7 +24,7 @@ def tables_bytes(directory: Path) -> int:
 def test_a_small_payment_takes_little_disk(tmp_path: Path) -> None:
     """Measures the log, ids and hashes of individually signed transfers, 64 per block."""
     world, store, generator = make_world(), new_store(tmp_path), random.Random(1)
-    store.write_out()
+    store.flush_memtables()
     before = tables_bytes(tmp_path)
     for index in range(1, BLOCKS + 1):
         status = world.kernel.status()
@@ -38,7 +38,7 @@ def test_a_small_payment_takes_little_disk(tmp_path: Path) -> None:
         )
         append(store, [LogEntry(index, 1, block)], commit=index)
         assert apply_entry(world.kernel, store, index, block)
-    store.write_out()
+    store.flush_memtables()
     assert tables_bytes(tmp_path) - before < CALLERS * BLOCKS * MAX_PAYMENT_BYTES
     store.close()
 
@@ -50,7 +50,7 @@ def test_releases_with_and_without_compression_read_each_others_stores(
         """Adds ten entries and returns their disk usage."""
         before = tables_bytes(tmp_path)
         append(store, [entry(index, size=10_000) for index in range(first, first + 10)])
-        store.write_out()
+        store.flush_memtables()
         return tables_bytes(tmp_path) - before
 
     with monkeypatch.context() as patch:

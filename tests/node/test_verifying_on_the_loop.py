@@ -8,7 +8,7 @@ import pytest
 from tests.node.test_pipeline import Rig, codes, rig
 from tests.node.test_worker_fast_path import noting
 
-from tallystick_cluster.funded_principals import fresh_id, sealed
+from tallystick_cluster.funded_principals import fresh_id, sign_envelope
 from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import TimestampNs
 from tallystick_ledger.records import Key, KeyOperation, Scope
@@ -32,7 +32,7 @@ async def test_a_group_is_verified_on_the_loop_only_if_known_and_nobody_waits(
 
     rig.now_ns -= 3_600_000_000_000
     for name in ("known", "also known"):
-        rig.pipeline.connections.praise(name)
+        rig.pipeline.connections.mark_trusted(name)
     assert await verified("known", "also known") == [True]
     assert await verified("known", count=FAST_PATH_VERIFY_BYTES // 384 + 1) == [False]
     assert await verified("new") == [False]
@@ -42,7 +42,7 @@ async def test_a_group_is_verified_on_the_loop_only_if_known_and_nobody_waits(
 async def is_ordered_at_once(rig: Rig, message: bytes, connection: str) -> bool:
     """Submits as a direct connection does, and returns whether the fast path was taken."""
     before = len(rig.log.blocks)
-    taken = rig.pipeline.take(message, connection, fast_path=True)
+    taken = rig.pipeline.enqueue(message, connection, fast_path=True)
     is_ordered = len(rig.log.blocks) > before
     await rig.proposed(before + 1)
     rig.commit(before + 1)
@@ -64,9 +64,9 @@ async def test_only_a_small_message_that_is_known_and_alone_is_ordered_at_once(r
 
 
 async def test_messages_that_are_refused_are_not_all_alone(rig: Rig) -> None:
-    rig.pipeline.connections.praise("c1")
+    rig.pipeline.connections.mark_trusted("c1")
     rig.storage_full = True
-    taken = [rig.pipeline.take(rig.envelope(), "c1", fast_path=True) for _ in range(3)]
+    taken = [rig.pipeline.enqueue(rig.envelope(), "c1", fast_path=True) for _ in range(3)]
     assert rig.verifier.batches == [1]
     answers = await asyncio.gather(*(each.reply for each in taken))
     assert [codes(each) for each in answers] == [[Code.OVERLOADED]] * 3
@@ -76,7 +76,7 @@ async def test_messages_that_are_refused_are_not_all_alone(rig: Rig) -> None:
 async def test_no_message_overtakes_one_that_is_being_verified(
     rig: Rig, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    rig.pipeline.connections.praise("c1")
+    rig.pipeline.connections.mark_trusted("c1")
     began, may_end, verify = threading.Event(), threading.Event(), rig.verifier._verify
 
     def verify_slowly(*arguments: object) -> None:
@@ -86,9 +86,9 @@ async def test_no_message_overtakes_one_that_is_being_verified(
 
     monkeypatch.setattr(rig.verifier, "_verify", verify_slowly)
     large = b"".join(rig.envelope() for _ in range(FAST_PATH_VERIFY_BYTES // 384 + 1))
-    first = rig.pipeline.take(large, "c1", fast_path=True)
+    first = rig.pipeline.enqueue(large, "c1", fast_path=True)
     assert await asyncio.to_thread(began.wait, 10)
-    rig.pipeline.take(rig.envelope(), "c1", fast_path=True)
+    rig.pipeline.enqueue(rig.envelope(), "c1", fast_path=True)
     may_end.set()
     await rig.proposed(1)
     rig.commit(1)
@@ -109,7 +109,9 @@ async def test_new_keys_do_not_stop_the_loop_although_their_connection_stays_kno
         until_ns=TimestampNs(0),
         possession=key.sign(b"something else"),
     )
-    message = sealed(rig.world.genesis.ledger_id, party.key, fresh_id(), unproved.encode(b"") * 250)
-    rig.pipeline.connections.praise("known")
+    message = sign_envelope(
+        rig.world.genesis.ledger_id, party.key, fresh_id(), unproved.encode(b"") * 250
+    )
+    rig.pipeline.connections.mark_trusted("known")
     assert codes(await rig.submit(message, "known")) == [Code.BAD_POSSESSION]
     assert on_loop == [False]

@@ -18,7 +18,7 @@ from tallystick_ledger.ids import TimestampNs
 from tallystick_ledger.records import Kind
 from tallystick_node.applying import apply
 from tallystick_node.applying.apply import Applier
-from tallystick_node.applying.history_index import History
+from tallystick_node.applying.history_index import HistoryIndex
 from tallystick_node.consensus import persist
 from tallystick_node.consensus.actions import CommittedEntry, Persist
 from tallystick_node.consensus.persist import Persister
@@ -64,14 +64,14 @@ async def test_small_work_is_heard_of_at_once_and_behind_all_that_was_told_befor
     worker, heard = Worker("test"), list[str]()
 
     def put_more() -> None:
-        worker.put(worker.tell, heard.append, "fourth", is_small=True)
+        worker.put(worker.post_callback, heard.append, "fourth", is_small=True)
         heard.append("second")
 
     def tell_two() -> None:
-        worker.tell(put_more)
-        worker.tell(heard.append, "third")
+        worker.post_callback(put_more)
+        worker.post_callback(heard.append, "third")
 
-    worker.put(worker.tell, heard.append, "first")
+    worker.put(worker.post_callback, heard.append, "first")
     let_finish(worker)
     assert not heard
     worker.put(tell_two, is_small=True)
@@ -168,7 +168,7 @@ class Applying:
         self.applier = Applier(
             kernel=kernel,
             store=store,
-            history=History(kernel, store),
+            history=HistoryIndex(kernel, store),
             applied_index=0,
             on_applied=lambda index, *_: self.heard.put_nowait(index),
             metrics=NodeMetrics().write_path,
@@ -277,7 +277,7 @@ async def test_blocks_that_nobody_waits_for_gather(
     await applying.hear(1, GATHERED_BLOCKS)
     assert all(applying.on_loop)
     await gather(2)
-    applier.hurry()
+    applier.flush_batch()
     await applying.hear(GATHERED_BLOCKS + 1, GATHERED_BLOCKS + 2)
     await gather(1)
     with monkeypatch.context() as leading:

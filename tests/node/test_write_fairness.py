@@ -10,7 +10,7 @@ from tests.core import ledger_world as world
 from tests.node.store_tools import Owner, entry
 
 from tallystick_node.applying.apply import apply_entry
-from tallystick_node.applying.history_index import History
+from tallystick_node.applying.history_index import HistoryIndex
 from tallystick_node.applying.snapshot_writer import SnapshotWriter
 from tallystick_node.environment import Environment
 from tallystick_node.storage import Store, database
@@ -42,7 +42,7 @@ def test_chunks_of_the_history_and_checkpoints_are_written_in_turn(tmp_path: Pat
     chunks, checkpoints, stored = [], [], []
     for raft_id in NODES:
         store, kernel = store_of(tmp_path, raft_id), Kernel(GENESIS)
-        history = History(kernel, store, chunk_records=6, machine=OneThread())
+        history = HistoryIndex(kernel, store, chunk_records=6, machine=OneThread())
         saver = SnapshotWriter(kernel, store, history, 1 << 40, OneThread())
         covered = []
         for index in range(1, 18):
@@ -53,12 +53,12 @@ def test_chunks_of_the_history_and_checkpoints_are_written_in_turn(tmp_path: Pat
                 first_sequence=status.next_sequence,
             )
             apply_entry(kernel, store, index, block)
-            history.applied(status.next_sequence + 1)
+            history.on_applied(status.next_sequence + 1)
             covered.append(index - history.unwritten_records)
         chunks.append([covered.index(end) + 1 for end in (6, 12)])
         stored.append(store.read_catalogue())
-        saver.applied(17, (1 << 40) // 2)
-        checkpoints.append(store.load_checkpoint() is not None)
+        saver.on_applied(17, (1 << 40) // 2)
+        checkpoints.append(store.load_snapshot() is not None)
         store.close()
     assert chunks == [[6, 12], [8, 14], [10, 16]]
     assert checkpoints == [False, False, True]

@@ -44,8 +44,8 @@ def test_the_relayer_has_the_metrics_of_its_alerts_and_counts_from_zero(
 
     before = series()
     for outcome in ("PAID", "REFUNDED", *(reason.name for reason in ReturnReason)):
-        route.ended(outcome)
-    route.arrived(1)
+        route.count_outcome(outcome)
+    route.observe_latency(1)
     assert series() == before
     rules = (repository_root / "deploy/prometheus/alerts.yml").read_text()
     assert set(re.findall(r"tallystick_bridge_\w+", rules)) <= {name for name, *_ in before}

@@ -16,12 +16,12 @@ from tests.operations.s3_server import ACCESS_KEY, BUCKET, SECRET_KEY, client, s
 from typer.testing import CliRunner
 
 from tallystick.cli import app
-from tallystick_admin.backup_locations import storage_at
+from tallystick_admin.backup_locations import open_storage
 from tallystick_admin.s3_storage import Bucket
 from tallystick_cluster.layout import free_addresses
 from tallystick_node.backups.files import Backup, BackupError
 from tallystick_node.backups.storage import StorageError
-from tallystick_node.backups.writer import Writer
+from tallystick_node.backups.writer import BackupWriter
 
 pytestmark = [pytest.mark.operations, pytest.mark.usefixtures("server")]
 
@@ -67,7 +67,7 @@ def test_a_ledger_is_restored_from_a_bucket(
     again = succeed("backup", f"{url}/", "-k", "auditor", "--quorum", 3)
     assert (again["added"], again["last_sequence"]) == (1, last)
 
-    first, second, *_ = Backup(storage_at(url)).contents.parts
+    first, second, *_ = Backup(open_storage(url)).contents.parts
     s3.delete_object(Bucket=BUCKET, Key=f"{prefix}/{first.name}")
     s3.put_object(Bucket=BUCKET, Key=f"{prefix}/{second.name}", Body=b"\x1f")
     assert f"starts at record 1. Run `tallystick backup {url} --repair`" in run("restore", url).err
@@ -91,7 +91,7 @@ def test_a_ledger_is_restored_from_a_bucket(
     assert shop.pay() == last + 1
     assert succeed("backup", url, "-k", "auditor")["added"] == 1
 
-    for name in storage_at(url).names():  # a downloaded copy is a backup too
+    for name in open_storage(url).names():  # a downloaded copy is a backup too
         (tmp_path / "copy" / name).parent.mkdir(parents=True, exist_ok=True)
         s3.download_file(BUCKET, f"{prefix}/{name}", tmp_path / "copy" / name)
     shop.pay()
@@ -112,10 +112,10 @@ def log() -> SignedLog:
 
 def writer_with(log: SignedLog, url: str, count: int, on_put: Callable[[], None]) -> None:
     """Extends the backup to `count` blocks, and calls `on_put` before each write request."""
-    bucket = storage_at(url)
+    bucket = open_storage(url)
     bucket._has_conditions = True
     bucket._client.meta.events.register("before-call.s3.PutObject", lambda **_: on_put())
-    with closing(Writer(Backup(bucket))) as writer:
+    with closing(BackupWriter(Backup(bucket))) as writer:
         log.extend(writer, count)
 
 
@@ -131,16 +131,16 @@ def interrupt() -> None:
 
 @pytest.mark.parametrize("stalled_at", range(3), ids=["claim", "upload", "commit"])
 def test_a_stalled_run_cannot_undo_a_later_one(log: SignedLog, url: str, stalled_at: int) -> None:
-    Backup.create(storage_at(url), log.genesis)
+    Backup.create(open_storage(url), log.genesis)
     writer_with(log, url, 1, lambda: None)
     # An interrupted run has uploaded the same log as the later run will.
     with pytest.raises(KeyboardInterrupt):
         writer_with(log, url, 4, before_write(2, interrupt))
-    assert log.blocks_in(Backup(storage_at(url))) == 1
+    assert log.blocks_in(Backup(open_storage(url))) == 1
     overtake = before_write(stalled_at, lambda: writer_with(log, url, 4, lambda: None))
     with pytest.raises(StorageError, match="another process"):
         writer_with(log, url, 2, overtake)
-    assert log.blocks_in(Backup(storage_at(url))) == 4
+    assert log.blocks_in(Backup(open_storage(url))) == 4
 
 
 def test_a_run_cannot_commit_a_file_that_another_has_replaced(log: SignedLog, url: str) -> None:
@@ -148,26 +148,26 @@ def test_a_run_cannot_commit_a_file_that_another_has_replaced(log: SignedLog, ur
         with pytest.raises(KeyboardInterrupt):
             writer_with(log, url, 2, before_write(2, interrupt))
 
-    Backup.create(storage_at(url), log.genesis)
+    Backup.create(open_storage(url), log.genesis)
     writer_with(log, url, 1, lambda: None)
     with pytest.raises(StorageError, match="another process"):
         writer_with(log, url, 4, before_write(2, upload_less))
-    assert log.blocks_in(Backup(storage_at(url))) == 1
+    assert log.blocks_in(Backup(open_storage(url))) == 1
     writer_with(log, url, 3, lambda: None)
-    assert log.blocks_in(Backup(storage_at(url))) == 3
+    assert log.blocks_in(Backup(open_storage(url))) == 3
 
 
 def test_a_server_that_ignores_conditions_is_rejected(log: SignedLog, url: str) -> None:
     def drop_conditions(params: dict, **_: object) -> None:
         params.pop("IfMatch", None)
 
-    bucket = storage_at(url)
+    bucket = open_storage(url)
     bucket._client.meta.events.register("before-parameter-build.s3.PutObject", drop_conditions)
     with pytest.raises(StorageError, match="ignores conditional writes"):
         Backup.create(bucket, log.genesis)
-    Backup.create(storage_at(url), log.genesis)  # the first attempt left only the genesis
+    Backup.create(open_storage(url), log.genesis)  # the first attempt left only the genesis
     with pytest.raises(BackupError, match="is not empty"):
-        Backup.create(storage_at(f"s3://{BUCKET}"), log.genesis)
+        Backup.create(open_storage(f"s3://{BUCKET}"), log.genesis)
 
 
 @pytest.mark.parametrize(

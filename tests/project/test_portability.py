@@ -6,7 +6,7 @@ import sys
 import time
 
 from tallystick_cluster.layout import create_cluster
-from tallystick_node.peers.certificates import LinkCertificates
+from tallystick_node.peers.certificates import TlsContexts
 from tallystick_node.peers.identity import NodeIdentity
 
 AS_ON_WINDOWS = """
@@ -38,4 +38,4 @@ def test_a_node_loads_its_certificate_without_memfd_or_a_temporary_folder(tmp_pa
     layout = create_cluster(tmp_path / "cluster", node_count=1, now_ns=time.time_ns())
     monkeypatch.delattr(os, "memfd_create", raising=False)
     monkeypatch.setattr("tempfile.tempdir", str(tmp_path / "missing"))
-    assert LinkCertificates(NodeIdentity.load(layout.node_directory(1), 1)).serving().get_ca_certs()
+    assert TlsContexts(NodeIdentity.load(layout.node_directory(1), 1)).for_clients().get_ca_certs()

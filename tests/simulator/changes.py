@@ -90,4 +90,4 @@ async def lead(simulation: Simulation, raft_id: int) -> SimNode:
 
 def _transfer(leader: SimNode, raft_id: int) -> None:
     replica = leader.running.replica
-    replica._input(lambda: replica._consensus._core.transfer_leader(raft_id))
+    replica._feed_input(lambda: replica._consensus._core.transfer_leader(raft_id))

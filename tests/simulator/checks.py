@@ -55,7 +55,7 @@ class Checks:
 
     def applied(self, node: "SimNode", index: int, term: int) -> None:
         """Checks an entry that a node has applied."""
-        row = EntryMeta.of(node.running.store.entries(index, index + 1)[0]).encode()
+        row = EntryMeta.from_entry(node.running.store.entries(index, index + 1)[0]).encode()
         meta = EntryMeta.decode(row)
         if meta.term != term:
             self.fail(f"{node} applied entry {index} of term {term}, and has one of {meta.term}")

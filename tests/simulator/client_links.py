@@ -123,7 +123,7 @@ class Listener:
 
 
 async def secure(connection: Socket, above: asyncio.Protocol, *_: object, **__: object) -> None:
-    """Stands in for `tallystick_node.peers.tls.secure`."""
+    """Stands in for `tallystick_node.peers.tls.start_tls`."""
     connection.above = above
     above.connection_made(connection)  # type: ignore[arg-type]
     connection.tell(connection.other.above.begin)  # type: ignore[attr-defined]

@@ -11,10 +11,10 @@ from tests.simulator.virtual_loop import Process
 from tallystick_ledger.governance.membership import Member, Membership
 from tallystick_node.peers.health_probes import HealthProbe
 from tallystick_node.peers.identity import NodeIdentity
-from tallystick_node.peers.inbound_streams import Inlet
+from tallystick_node.peers.inbound_streams import InboundCallbacks
 from tallystick_node.peers.incarnations import Incarnations
-from tallystick_node.peers.node_recovery import Operators, Recoveries, Witness
-from tallystick_node.peers.transport import LinkEvents
+from tallystick_node.peers.node_recovery import LocalNodeView, Operators, RecoveryHandler
+from tallystick_node.peers.transport import PeerCallbacks
 from tallystick_node.storage import Store
 
 ANSWER_S: Final = 2.0
@@ -32,7 +32,7 @@ class Switch:
 class SimLinks:
     """The peer connections of one run of a node."""
 
-    given_up_ns = 0
+    excluded_by_restore_ns = 0
 
     def __init__(
         self,
@@ -41,10 +41,10 @@ class SimLinks:
         identity: NodeIdentity,
         membership: Membership,
         store: Store,
-        witness: Witness,
+        witness: LocalNodeView,
         operators: Operators,
-        inlet: Inlet,
-        events: LinkEvents,
+        inlet: InboundCallbacks,
+        events: PeerCallbacks,
         vitals: Callable[[], HealthProbe],
         sign_checkpoint: object,
     ) -> None:
@@ -58,7 +58,7 @@ class SimLinks:
         self._incarnation = identity.incarnation
         self._store = store
         self._pins = Incarnations(store)
-        self.recoveries = Recoveries(
+        self.recoveries = RecoveryHandler(
             identity, membership, self._pins, witness, operators, lambda _: None
         )
         self._inlet = inlet
@@ -96,7 +96,7 @@ class SimLinks:
             why = f"node {sender._raft_id} is known here with a different incarnation"
             self._carry(sender, b"", lambda: sender._events.refused(self._raft_id, why))
 
-    async def ask_vitals(self, peer: int) -> bytes | None:
+    async def probe_health(self, peer: int) -> bytes | None:
         there = self._switch.open.get(peer)
         if there is None or not self._knows(there):
             return None
@@ -122,10 +122,10 @@ class SimLinks:
     def _knows(self, other: "SimLinks") -> bool:
         """Whether a peer's incarnation matches the pinned one. Pins it on first contact."""
         raft_id, incarnation = other._raft_id, other._incarnation
-        may_count = self._pins.may_count(raft_id, incarnation)
+        may_count = self._pins.matches_recovery(raft_id, incarnation)
         return may_count and self._store.pin_incarnation(raft_id, incarnation) == incarnation
 
-    async def ask_note(self, peer: int, size: int) -> bytes | None:
+    async def request_checkpoint(self, peer: int, size: int) -> bytes | None:
         """Not implemented, because simulated ledgers have no real membership changes to prove."""
         raise NotImplementedError
 

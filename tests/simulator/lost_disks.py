@@ -15,9 +15,9 @@ from tallystick_node.admin.node_recovery import (
     ANSWER_TIMEOUT_S,
     NEW_INCARNATION_FILE,
     PeerUnreachableError,
-    announce,
-    draw_up,
-    finish,
+    announce_recovery,
+    draft_statement,
+    finish_recovery,
 )
 from tallystick_node.errors import RecoveryRefusedError
 from tallystick_node.peers.identity import INCARNATION_BYTES
@@ -50,7 +50,7 @@ async def sign(node: SimNode, lost: Collection[int] = ()) -> SignedRecovery:
     """Returns the operator's signed recovery for a node. `lost` lists other lost nodes."""
     now_ns = START_NS + int(node.simulation.loop.time() * NS_PER_S)
     others, ask = _others(node, lost), partial(_ask, node)
-    recovery, _ = await draw_up(node.identity, others, ask, now_ns, lost=lost)
+    recovery, _ = await draft_statement(node.identity, others, ask, now_ns, lost=lost)
     return SignedRecovery(recovery).signed_by(node.simulation.ledger.operator)
 
 
@@ -61,10 +61,12 @@ async def come_back(node: SimNode, lost: Collection[int] = ()) -> None:
         lambda: set(_others(node, lost)) <= simulation.switch.open.keys(), "the others"
     )
     signed = await sign(node, lost)
-    standing = await announce(signed, _others(node, lost), partial(_ask, node))
+    standing = await announce_recovery(signed, _others(node, lost), partial(_ask, node))
     node.directory.mkdir()
     (node.directory / NEW_INCARNATION_FILE).touch()
-    finish(node.directory, node.identity, signed, standing, database=database_on(node.disk))
+    finish_recovery(
+        node.directory, node.identity, signed, standing, database=database_on(node.disk)
+    )
     node.start()
 
 
@@ -72,7 +74,7 @@ async def until_it_votes(node: SimNode) -> None:
     """Waits until a recovered node has caught up and votes again."""
 
     def votes() -> bool:
-        return hasattr(node.node, "replica") and node.running.replica.fitness.is_original()
+        return hasattr(node.node, "replica") and node.running.replica.fitness.is_known_current()
 
     await node.simulation.until(votes, f"{node} votes again")
 
@@ -99,7 +101,7 @@ async def _ask(node: SimNode, peer: int, request: bytes) -> bytes:
     async def reply() -> None:
         links = simulation.switch.open[peer]
         try:
-            found = await links.recoveries.answer(node.raft_id, request)
+            found = await links.recoveries.handle_request(node.raft_id, request)
             simulation.loop.call_later(0.001, answer.set_result, found)
         except RecoveryRefusedError as error:
             simulation.loop.call_later(0.001, answer.set_exception, error)

@@ -124,7 +124,7 @@ class SimWorker:
         if not self._is_busy:
             self._begin(0.0)
 
-    def tell(self, hear: Callable[..., object], *what: object) -> None:
+    def post_callback(self, hear: Callable[..., object], *what: object) -> None:
         if self._told is not None:
             self._told.append((hear, what))
             return

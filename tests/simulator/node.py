@@ -178,14 +178,14 @@ class SimNode:
             self.simulation.trace.say(self.name, "goes on")
             self.process.resume()
 
-    def hand_over(self) -> None:
+    def transfer_leadership(self) -> None:
         """Transfers leadership. Must be called in the node's process."""
-        self.simulation.loop.create_task(self.running.replica.hand_over())
+        self.simulation.loop.create_task(self.running.replica.transfer_leadership())
 
     def campaign(self) -> None:
         """Starts an election. Must be called in the node's process."""
         replica = self.running.replica
-        replica._input(replica._consensus._core.campaign)
+        replica._feed_input(replica._consensus._core.campaign)
 
     def ended(self, why: str) -> None:
         """Records that the node has exited by itself."""

@@ -279,11 +279,11 @@ class Simulation:
                 (direct_connections, "Listener", Listener),
                 (
                     direct_connections,
-                    "LinkCertificates",
-                    lambda _: SimpleNamespace(serving=lambda: None),
+                    "TlsContexts",
+                    lambda _: SimpleNamespace(for_clients=lambda: None),
                 ),
                 (direct_connections, "keep_alive", lambda _: None),
-                (direct_connections, "secure", secure),
+                (direct_connections, "start_tls", secure),
                 (app, "server_credentials", lambda *_, **__: None),
                 (app, "watch_certificate", lambda _: asyncio.Event().wait()),
             ):

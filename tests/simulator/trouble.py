@@ -159,7 +159,7 @@ class Trouble:
     async def hand_over(self, _: SimNode) -> None:
         leader = self._simulation.leading()
         if leader is not None:
-            leader.do(leader.hand_over)
+            leader.do(leader.transfer_leadership)
 
     async def slow(self, node: SimNode) -> None:
         """Toggles the node's disk between slow and normal."""

@@ -15,7 +15,7 @@ from tests.gateway.replica_processes import SECRET
 from tallystick import AccountId, AsyncClient, Client, ReferenceUsed, Signer, SigningKey
 from tallystick.environment import MACHINE
 from tallystick.keys.keyfile import KeyFile, write_key_file
-from tallystick_cluster.genesis_parameters import Terms
+from tallystick_cluster.genesis_parameters import GenesisParameters
 from tallystick_gateway import Settings
 from tallystick_gateway.settings import FILE_NAME, as_toml
 from tallystick_gateway.store.database import URL_VARIABLE, Database
@@ -26,7 +26,7 @@ USD = 10**9
 FLOAT, DAILY = 100 * USD, 150 * USD
 
 
-class _ShortWindow(Terms):
+class _ShortWindow(GenesisParameters):
     def genesis(self, *arguments, **more):
         return replace(super().genesis(*arguments, **more), reference_window_ns=10**9)
 
@@ -35,7 +35,7 @@ class _ShortWindow(Terms):
 def home(tmp_path_factory) -> Iterator[Path]:
     directory = tmp_path_factory.mktemp("top-up") / "ledger"
     with pytest.MonkeyPatch().context() as patched:
-        patched.setattr(processes, "Terms", _ShortWindow)
+        patched.setattr(processes, "GenesisParameters", _ShortWindow)
         with processes.ledger(directory, 1):
             patched.undo()
             yield directory

@@ -9,7 +9,7 @@ from tests.gateway.test_database import PAYER
 from tests.top_up.conftest import on_both
 
 from tallystick import ConfigurationError
-from tallystick.texts.settings_files import checked
+from tallystick.texts.settings_files import validate_settings
 from tallystick_gateway import ApiKeys, Settings
 from tallystick_gateway.settings import FILE_NAME, PaymentLink, as_toml, require_stripe_secret
 from tallystick_gateway.store import schema
@@ -25,7 +25,7 @@ VERSION_1 = {"gateway_state", "api_keys", "customers", "providers", "documents",
 def settings_with(directory, **more) -> Settings:
     route = {"upstream": "http://127.0.0.1:1/v1", "max_output": 5}
     own = {"directory": directory, "unit": "USD", "account": "a", "routes": {"m": route}}
-    return checked(Settings, own | more, "Test")
+    return validate_settings(Settings, own | more, "Test")
 
 
 @pytest.mark.parametrize("console", [{}, {"title": "店 🎉\x7f", "time_zone": "Asia/Shanghai"}])

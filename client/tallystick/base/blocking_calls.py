@@ -21,7 +21,7 @@ from functools import wraps
 from types import GenericAlias
 from typing import TYPE_CHECKING, Any, Concatenate, Final, Generic, ParamSpec, TypeVar, get_args
 
-from tallystick.base.method_groups import name_methods
+from tallystick.base.method_groups import set_method_names
 from tallystick.reading.pagination import Paged
 from tallystick.transport import gevent_threads
 
@@ -66,10 +66,10 @@ def start(coroutine: Coroutine[Any, Any, _T]) -> "Future[_T]":
     return asyncio.run_coroutine_threadsafe(coroutine, loop)
 
 
-async def call(function: Callable[[], None]) -> None:
+async def call_in_thread(function: Callable[[], None]) -> None:
     """Runs a blocking function in a worker thread."""
     await (
-        gevent_threads.in_thread(function)
+        gevent_threads.run_in_thread(function)
         if gevent_threads.is_patched()
         else asyncio.to_thread(function)
     )
@@ -106,7 +106,7 @@ class Blocking(Generic[_Twin_co]):
 
     def __init_subclass__(cls, **more: object) -> None:
         super().__init_subclass__(**more)
-        name_methods(cls)
+        set_method_names(cls)
 
 
 def waits(
@@ -128,29 +128,29 @@ def iterates(
 
     @wraps(method)
     def iterating(self: Blocking[_Twin_co], /, *args: _P.args, **kwargs: _P.kwargs) -> Iterator[_T]:
-        return _each(method(self._twin, *args, **kwargs))
+        return _iterate_blocking(method(self._twin, *args, **kwargs))
 
     items = get_args(inspect.signature(method).return_annotation)[0]
-    return returning(GenericAlias(Iterator, items), iterating)
+    return set_return_type(GenericAlias(Iterator, items), iterating)
 
 
-def returning(kind: object, method: Callable[_P, _T]) -> Callable[_P, _T]:
+def set_return_type(kind: object, method: Callable[_P, _T]) -> Callable[_P, _T]:
     """Sets the return annotation in a method's signature to `kind`."""
     signature = inspect.signature(method)
     vars(method)["__signature__"] = signature.replace(return_annotation=kind)
     return method
 
 
-def _each(items: AsyncGenerator[_T, None]) -> Generator[_T, None, None]:
+def _iterate_blocking(items: AsyncGenerator[_T, None]) -> Generator[_T, None, None]:
     if isinstance(items, Paged):
-        with closing(_each(items.pages)) as pages:
+        with closing(_iterate_blocking(items.pages)) as pages:
             for page in pages:
                 yield from page
         return
     try:
         while True:
             try:
-                item = run(awaited(anext(items)))
+                item = run(as_coroutine(anext(items)))
             except StopAsyncIteration:
                 return
             yield item
@@ -158,5 +158,5 @@ def _each(items: AsyncGenerator[_T, None]) -> Generator[_T, None, None]:
         run(items.aclose())
 
 
-async def awaited(awaitable: Awaitable[_T]) -> _T:
+async def as_coroutine(awaitable: Awaitable[_T]) -> _T:
     return await awaitable

@@ -6,7 +6,7 @@ from typing import ClassVar, Self
 
 from tallystick import limits
 from tallystick.base.connection import Connection
-from tallystick.base.method_groups import Group, groups_of
+from tallystick.base.method_groups import Group, prepare_groups
 from tallystick.building.draft import Draft
 from tallystick.environment import MACHINE, Environment
 from tallystick.errors import ConfigurationError
@@ -75,7 +75,7 @@ class ClientCore:
                 f"valid_for_s is {valid_for_s:g}, which exceeds this ledger's maximum envelope "
                 "lifetime."
             )
-        self._share(
+        self._bind_connection(
             Connection(
                 ledger_id,
                 genesis,
@@ -93,9 +93,9 @@ class ClientCore:
     def __init_subclass__(cls, **more: object) -> None:
         """Registers the method groups, such as `accounts`, that the subclass declares."""
         super().__init_subclass__(**more)
-        cls._groups = cls._groups | groups_of(cls)
+        cls._groups = cls._groups | prepare_groups(cls)
 
-    def _share(self, connection: Connection) -> Self:
+    def _bind_connection(self, connection: Connection) -> Self:
         """Binds the client and its method groups to a connection."""
         self._connection = connection
         self._own = {name: each.make(connection) for name, each in self._groups.items()}

@@ -11,7 +11,7 @@ from typing import TypeVar
 from google.protobuf.message import Message
 
 from tallystick import limits
-from tallystick.base.refusal_details import explain
+from tallystick.base.refusal_details import add_details
 from tallystick.building.draft import Draft, Encodable, unsigned_fast_path
 from tallystick.building.envelopes import Stored
 from tallystick.environment import Environment
@@ -86,12 +86,12 @@ class Connection:
         self.has_other_drafts = False
         self.finisher = BackgroundTasks()
         self.members = MembershipTracker(genesis, pool, environment, members)
-        pool.on_unknown_ca = partial(self.members.look_for_ca, self.finisher)
+        pool.on_unknown_ca = partial(self.members.start_ca_search, self.finisher)
         self._questions = Reader(pool, ledger_id, environment, attempt_timeout_s)
         self._witnesses = Confirmer(
             pool, self._questions, signers, environment.now_ns, attempt_timeout_s
         )
-        self._queue = self._new_queue()
+        self._queue = self._new_submitter()
         # the loop that owns the connections and queue
         self._loop: asyncio.AbstractEventLoop | None = None
         self._process_id = 0
@@ -99,29 +99,29 @@ class Connection:
     @property
     def reader(self) -> Reader:
         """The reader that sends read requests, bound to the running event loop."""
-        self._enter_loop()
-        self.members.look(self.finisher)
+        self._bind_to_loop()
+        self.members.refresh_if_due(self.finisher)
         return self._questions
 
     @property
-    def witnesses(self) -> Confirmer:
-        self._enter_loop()
+    def confirmer(self) -> Confirmer:
+        self._bind_to_loop()
         return self._witnesses
 
     @property
     def submitter(self) -> Submitter:
         """The queue that submits envelopes, bound to the running event loop."""
-        self._enter_loop()
-        self.members.look(self.finisher)
+        self._bind_to_loop()
+        self.members.refresh_if_due(self.finisher)
         return self._queue
 
     def stream(self) -> SubmitStream:
-        self._enter_loop()
+        self._bind_to_loop()
         return SubmitStream(
-            self.pool, self.ledger_time, self.attempt_timeout_s, self._witnesses.judge
+            self.pool, self.ledger_time, self.attempt_timeout_s, self._witnesses.confirm_outcome
         )
 
-    def _enter_loop(self) -> None:
+    def _bind_to_loop(self) -> None:
         """Binds the connection to the running event loop, and resets the connection if the loop has
         changed.
 
@@ -141,14 +141,16 @@ class Connection:
                     advice="Create one client per event loop, or use the blocking Client from "
                     "threads.",
                 )
-            self.pool.let_go()
-            self.finisher.forget()
+            self.pool.drop_connections()
+            self.finisher.clear()
             if not self._queue.is_closed:
-                self._queue = self._new_queue()
+                self._queue = self._new_submitter()
         self._loop, self._process_id = loop, os.getpid()
 
-    def _new_queue(self) -> Submitter:
-        return Submitter(self.pool, self._witnesses.judge, self.ledger_time, self.attempt_timeout_s)
+    def _new_submitter(self) -> Submitter:
+        return Submitter(
+            self.pool, self._witnesses.confirm_outcome, self.ledger_time, self.attempt_timeout_s
+        )
 
     def _ledger_now_ns(self) -> int:
         """Returns local time, or the ledger's confirmed log time if the ledger is slightly
@@ -164,7 +166,7 @@ class Connection:
     def within_s(self, deadline_s: float | None) -> float:
         return self.read_deadline_s if deadline_s is None else deadline_s
 
-    def asking(
+    def read_context(
         self,
         signer: Signer | SigningKey | None,
         deadline_s: float | None,
@@ -186,9 +188,13 @@ class Connection:
         principal: PrincipalId | None = None,
     ) -> Answer:
         """Sends a signed read request, trying each node until one responds."""
-        return await self.reader.ask(method, request, *self.asking(signer, deadline_s, principal))
+        return await self.reader.ask(
+            method, request, *self.read_context(signer, deadline_s, principal)
+        )
 
-    def whose(self, principal: Party | None, signer: Signer | SigningKey | None) -> PrincipalId:
+    def principal_id(
+        self, principal: Party | None, signer: Signer | SigningKey | None
+    ) -> PrincipalId:
         """Returns the ID of `principal`, or by default the ID of the signer's principal.
 
         Raises:
@@ -199,7 +205,7 @@ class Connection:
             return self.ids.principal(principal)
         return signer.principal if isinstance(signer, Signer) else self.signers.default.principal
 
-    async def bounds(
+    async def spending_limits(
         self,
         principal: Party | None,
         options: ledger_pb2.ReadOptions,
@@ -216,7 +222,7 @@ class Connection:
         else:
             whose = self.ids.principal(principal)
         request = ledger_pb2.GetLimitsRequest(principal=whose, options=options)
-        return await self.reader.limits(request, *self.asking(signer, deadline_s))
+        return await self.reader.limits(request, *self.read_context(signer, deadline_s))
 
     def draft(
         self, signer: Signer | SigningKey | None = None, valid_for_s: float | None = None
@@ -274,7 +280,7 @@ class Connection:
                 return receipt
             alike = Draft(self.ledger_id, who, 0.0, _FIXED_RANDOMNESS)
             alike.add(record)
-            return await self._checked(receipt, alike)
+            return await self._check_receipt(receipt, alike)
         return (await self.make(lambda draft: draft.add(record), signer, time.left_s))[1]
 
     async def create(
@@ -328,15 +334,15 @@ class Connection:
     ) -> Receipt:
         """Submits a draft and returns its receipt, or raises if a record is rejected."""
         receipt = await self.submitter.begin(draft.unsigned(atomic=atomic), deadline_s)
-        return await self._checked(receipt, draft)
+        return await self._check_receipt(receipt, draft)
 
-    async def _checked(self, receipt: Receipt, draft: Draft) -> Receipt:
+    async def _check_receipt(self, receipt: Receipt, draft: Draft) -> Receipt:
         """Updates the client's log time from a receipt, and raises if a record was rejected."""
         if self._witnesses.is_news(receipt.timestamp_ns):
-            await self._witnesses.note_time(receipt.timestamp_ns)
+            await self._witnesses.observe_time(receipt.timestamp_ns)
         error = receipt.error() if receipt.result_bytes else None
         if error is not None:
-            raise explain(error, draft, self.ids, self.kept_cards)
+            raise add_details(error, draft, self.ids, self.kept_cards)
         return receipt
 
     async def send_many(
@@ -378,7 +384,7 @@ class Connection:
         try:
             sent = []
             for start in range(0, count, MAX_RECORDS):
-                await self.submitter.room()
+                await self.submitter.wait_for_room()
                 sent.append((start, send(start, deadline_s), TimeLeft(deadline_s)))
             return await asyncio.gather(*(receipt(i, *each) for i, each in enumerate(sent)))
         except BaseException:

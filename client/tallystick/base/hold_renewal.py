@@ -58,9 +58,9 @@ class HoldRenewer:
         """Starts renewing the hold automatically."""
         self.stop()
         self._is_kept = True
-        self.note_use()
+        self.record_use()
 
-    def note_use(self) -> None:
+    def record_use(self) -> None:
         """Records that the hold was just used, and starts the timer if needed."""
         self._used_at_s = asyncio.get_running_loop().time()
         if self._timer is None:
@@ -71,7 +71,7 @@ class HoldRenewer:
             self._timer.cancel()
             self._timer = None
 
-    def look(self) -> None:
+    def renew_if_due(self) -> None:
         """Starts renewing or capturing the hold if it expires soon, or else resets the timer."""
         self._timer = None
         if not self._hold.is_open:
@@ -81,7 +81,9 @@ class HoldRenewer:
         if self._hold.left_s() > self._due_s:  # the expiry was extended meanwhile
             self._wait()
         else:
-            self._finisher.start(self._work(), f"Charging the hold {self._hold.id.hex()}")
+            self._finisher.start(
+                self._renew_or_capture(), f"Charging the hold {self._hold.id.hex()}"
+            )
 
     @property
     def _due_s(self) -> float:
@@ -90,9 +92,9 @@ class HoldRenewer:
     def _wait(self) -> None:
         left_s = self._hold.left_s()
         in_s = max(left_s - self._due_s, left_s / 2, _LEAST_PAUSE_S)
-        self._timer = asyncio.get_running_loop().call_later(in_s, self.look)
+        self._timer = asyncio.get_running_loop().call_later(in_s, self.renew_if_due)
 
-    async def _work(self) -> None:
+    async def _renew_or_capture(self) -> None:
         if self._is_kept:
             try:
                 await self._hold.prolong()

@@ -85,13 +85,13 @@ def grouped(
     return cast("Callable[Concatenate[HasGroups, _P], _T]", awaiting)
 
 
-def groups_of(client: type) -> "dict[str, Group[object]]":
+def prepare_groups(client: type) -> "dict[str, Group[object]]":
     """Prepares a client class's method groups and returns them by name."""
     groups = {name: each for name, each in vars(client).items() if isinstance(each, Group)}
     for name in groups:
         # replace the descriptor with a plain class or function
         setattr(client, name, getattr(client, name))
-    name_methods(client)
+    set_method_names(client)
     return groups
 
 
@@ -106,7 +106,7 @@ def replaced_methods(client: type) -> list[tuple[str, str, str]]:
     ]
 
 
-def name_methods(owner: type) -> None:
+def set_method_names(owner: type) -> None:
     for name, method in vars(owner).items():
         if inspect.isfunction(method) and hasattr(method, "__wrapped__"):
             method.__name__, method.__qualname__ = name, f"{owner.__qualname__}.{name}"

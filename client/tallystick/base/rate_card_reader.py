@@ -9,7 +9,7 @@ from typing import cast
 from tallystick.base.connection import Connection
 from tallystick.keys.keyfile import Signer
 from tallystick.reading.price_comparison import SOLD_AS, ListedCard, RegisteredName
-from tallystick.reading.read_requests import all_rows, decode_rows, id_parts
+from tallystick.reading.read_requests import decode_present_rows, decode_rows, id_batches
 from tallystick.resources.names import Names
 from tallystick.transport.nodes import GET_CARDS, GET_HOLDS, LIST_PRICES
 from tallystick_ledger.ids import NO_ID, CardId, HoldId, NameId, PrincipalId, TimestampNs
@@ -38,7 +38,7 @@ class CardReader:
         """Returns each rate card's state row in order, or None where the key cannot read it."""
         rows: list[CardRow | None] = []
         options = ledger_pb2.ReadOptions(stale=stale)
-        for part in id_parts(cards):
+        for part in id_batches(cards):
             request = ledger_pb2.GetCardsRequest(ids=part, options=options)
             answer = await self._connection.ask(GET_CARDS, request, signer, deadline_s)
             rows += decode_rows(CardRow, answer.rows, len(part) // len(NO_ID))
@@ -53,16 +53,16 @@ class CardReader:
     ) -> ListedCard | None:
         """Returns a rate card with its prices, or None if it is not found."""
         now_ns = self._connection.environment.now_ns()
-        kept = self._connection.kept_cards.recent(card, model, now_ns)
+        kept = self._connection.kept_cards.get_if_fresh(card, model, now_ns)
         if kept is not None:
             return kept
         (row,) = await self.rows([card], signer, deadline_s)
         if row is None:
             return None
-        (listed,) = await self.listed([(row, model)], signer, deadline_s)
+        (listed,) = await self.load_listings([(row, model)], signer, deadline_s)
         return listed
 
-    async def card_of(
+    async def card_for_model(
         self,
         card: CardId,
         model: NameId,
@@ -78,7 +78,7 @@ class CardReader:
         kept = self._connection.kept_cards
         found = kept.get(card, model)
         if found is None and quote is not None:
-            found = await self._quoted(card, quote, signer, deadline_s)
+            found = await self._apply_quote(card, quote, signer, deadline_s)
             kept.keep(found, model, self._connection.environment.now_ns())
         if found is None:
             found = await self.read(card, model, signer, deadline_s)
@@ -86,7 +86,7 @@ class CardReader:
             raise LookupError(f"rate card {card.hex()} no longer exists")
         return found
 
-    async def _quoted(
+    async def _apply_quote(
         self, card: CardId, quote: SignedQuote, signer: Signer | None, deadline_s: float | None
     ) -> ListedCard:
         nobody, never = PrincipalId(NO_ID), TimestampNs(0)
@@ -94,12 +94,12 @@ class CardReader:
         times = (never, never, never, never)
         row = CardRow(card, nobody, quote.unit, root, CardId(NO_ID), *times, count, status, ())
         lines = cast("tuple[PriceLineRow, ...]", quote.lines)
-        ids = sorted(_names_in(row, lines))
+        ids = sorted(_referenced_names(row, lines))
         names = await self._names.get(ids, signer=signer, deadline_s=deadline_s)
         whose = RegisteredName(NameId(NO_ID), nobody, NameKind.PROVIDER, "the quote")
         return ListedCard(row, lines, {**names, whose.id: whose})
 
-    async def listed(
+    async def load_listings(
         self,
         wanted: Sequence[tuple[CardRow, NameId | None]],
         signer: Signer | SigningKey | None,
@@ -110,10 +110,12 @@ class CardReader:
         missing = [
             (row, model)
             for row, model in wanted
-            if self._connection.kept_cards.of(row, model) is None
+            if self._connection.kept_cards.get_updated(row, model) is None
         ]
         lines = [await self.lines(row.card, model, signer, deadline_s) for row, model in missing]
-        mentioned = [_names_in(row, own) for (row, _), own in zip(missing, lines, strict=True)]
+        mentioned = [
+            _referenced_names(row, own) for (row, _), own in zip(missing, lines, strict=True)
+        ]
         ids = sorted(frozenset[NameId]().union(*mentioned))
         names = await self._names.get(ids, signer=signer, deadline_s=deadline_s)
         owners = {row.owner for row, _ in missing}
@@ -128,12 +130,12 @@ class CardReader:
                 providers += [each for each in there if each.owner in owners]
         read = {
             (row.card, model): ListedCard(
-                row, own, _restricted(names, own_ids) | _by_id(providers, row.owner)
+                row, own, _filter_names(names, own_ids) | _index_by_id(providers, row.owner)
             )
             for (row, model), own, own_ids in zip(missing, lines, mentioned, strict=True)
         }
         listed = [
-            read.get((row.card, model)) or self._connection.kept_cards.of(row, model)
+            read.get((row.card, model)) or self._connection.kept_cards.get_updated(row, model)
             for row, model in wanted
         ]
         for (_, model), card in zip(wanted, listed, strict=True):
@@ -156,7 +158,7 @@ class CardReader:
             card=card, model=model or b"", page_size=MAX_CARD_LINES
         )
         answer = await self._connection.ask(LIST_PRICES, request, signer, deadline_s)
-        return tuple(all_rows(PriceLineRow, answer.rows))
+        return tuple(decode_present_rows(PriceLineRow, answer.rows))
 
     async def holds_with_terms(
         self,
@@ -166,7 +168,7 @@ class CardReader:
     ) -> list[tuple[HoldRow | None, TermsRow | None]]:
         """Returns the row and the pricing terms of each hold, with None where missing."""
         found: list[tuple[HoldRow | None, TermsRow | None]] = []
-        for part in id_parts(holds):
+        for part in id_batches(holds):
             request = ledger_pb2.GetHoldsRequest(ids=part, with_terms=True)
             answer = await self._connection.ask(GET_HOLDS, request, signer, deadline_s)
             count = len(part) // len(NO_ID)
@@ -184,18 +186,20 @@ class CardReader:
         return row, terms
 
 
-def _names_in(row: CardRow, lines: Iterable[PriceLineRow]) -> frozenset[NameId]:
+def _referenced_names(row: CardRow, lines: Iterable[PriceLineRow]) -> frozenset[NameId]:
     names = set(row.length_meters)
     for line in lines:
         names |= {line.model, line.meter, line.tier, line.region, line.same_as}
     return frozenset(names - {NameId(NO_ID)})
 
 
-def _restricted(
+def _filter_names(
     names: Mapping[NameId, RegisteredName], wanted: Iterable[NameId]
 ) -> dict[NameId, RegisteredName]:
     return {each: names[each] for each in wanted if each in names}
 
 
-def _by_id(names: Iterable[RegisteredName], owner: PrincipalId) -> dict[NameId, RegisteredName]:
+def _index_by_id(
+    names: Iterable[RegisteredName], owner: PrincipalId
+) -> dict[NameId, RegisteredName]:
     return {each.id: each for each in names if each.owner == owner}

@@ -19,13 +19,15 @@ _AMOUNTS: Final = ("amount", "maximum", "additional", "deposit")
 _ACCOUNTS: Final = ("debit_account", "payer_account")
 
 
-def explain(error: RecordRefused, draft: Draft, ids: NamedIds, cards: CardCache) -> RecordRefused:
+def add_details(
+    error: RecordRefused, draft: Draft, ids: NamedIds, cards: CardCache
+) -> RecordRefused:
     """Adds details from the rejected record to an error, and returns the error."""
     record, written, reason = draft.record_at(error.index), "", error.reason
     if isinstance(error, InsufficientFunds | FundsHeld):
-        error.needed, error.account = _asked(record)
+        error.needed, error.account = _required_funds(record)
         if error.needed is not None:
-            written = in_unit(error.needed, record, ids, cards)
+            written = format_amount(error.needed, record, ids, cards)
             amount = written or (f"{error.needed} minor units")
             reason = f"{ids.account_text(error.account)} does not have {amount}."
             if isinstance(error, FundsHeld):
@@ -33,7 +35,7 @@ def explain(error: RecordRefused, draft: Draft, ids: NamedIds, cards: CardCache)
                     f"{ids.account_text(error.account)} has {amount}, but part of it is reserved "
                     "by holds."
                 )
-    if error.code == Code.RESERVED_NONZERO.name and _crosses(record):
+    if error.code == Code.RESERVED_NONZERO.name and _is_cross_ledger(record):
         reason = (
             "A destination or a reason requires rules version 3, but this ledger uses an older "
             "version."
@@ -45,7 +47,7 @@ def explain(error: RecordRefused, draft: Draft, ids: NamedIds, cards: CardCache)
     return error
 
 
-def in_unit(amount: int, record: Record | Raw, ids: NamedIds, cards: CardCache) -> str:
+def format_amount(amount: int, record: Record | Raw, ids: NamedIds, cards: CardCache) -> str:
     """Formats an amount in the record's unit, or returns "" if the unit is unknown.
 
     The unit comes from the record's accounts, or from the quote or rate card that prices it.
@@ -56,14 +58,14 @@ def in_unit(amount: int, record: Record | Raw, ids: NamedIds, cards: CardCache) 
     return ids.write_known(amount, unit, {each for each in accounts if each})
 
 
-def _crosses(record: Record | Raw) -> bool:
+def _is_cross_ledger(record: Record | Raw) -> bool:
     """Whether a record uses a cross-ledger field that requires rules version 3."""
     if isinstance(record, Release):
         return record.reason != 0
     return isinstance(record, Reserve | Capture) and record.destination is not None
 
 
-def _asked(record: Record | Raw) -> tuple[int | None, AccountId | None]:
+def _required_funds(record: Record | Raw) -> tuple[int | None, AccountId | None]:
     """Returns the amount that a record requires and the account that it debits."""
     needed = next(filter(None, (getattr(record, name, None) for name in _AMOUNTS)), None)
     account = next(filter(None, (getattr(record, name, None) for name in _ACCOUNTS)), None)

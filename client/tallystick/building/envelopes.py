@@ -148,9 +148,9 @@ class EarlySigning:
             self._next.append(envelope)
             if len(self._next) >= sdk_limits.SIGNED_EARLY_AT_ONCE:
                 some, self._next = self._next, []
-                self._begin(some)
+                self._start_signing(some)
 
-    def _begin(self, some: list[Unsigned]) -> None:
+    def _start_signing(self, some: list[Unsigned]) -> None:
         if wanted := with_sealers([each.wanted for each in some]):
             self._thread = self._thread or native.core.SealingThread()
             with suppress(OverflowError, TypeError, ValueError):

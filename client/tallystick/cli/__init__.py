@@ -29,7 +29,7 @@ import typer
 
 from tallystick.cli.command_table import LazyGroup
 from tallystick.cli.support.exceptions import as_command_error
-from tallystick.cli.support.output import exit_code_of, print_error
+from tallystick.cli.support.output import exit_code_for, print_error
 
 app = typer.Typer(
     cls=LazyGroup,
@@ -71,4 +71,4 @@ def main() -> None:
         if expected is None:
             raise
         print_error(expected)
-        sys.exit(exit_code_of(expected))
+        sys.exit(exit_code_for(expected))

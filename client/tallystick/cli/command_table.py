@@ -36,7 +36,7 @@ _OPTIONAL_PACKAGES: Final = (
 _OLD_NAMES: Final = {"order": "proposal"}
 
 
-def _own(place: str, help_text: str) -> Entry:
+def _sdk_entry(place: str, help_text: str) -> Entry:
     return Entry(f"{__package__}.commands.{place}", help_text)
 
 
@@ -51,30 +51,32 @@ OWN: Final[Panels] = {
         "console": Entry(
             "tallystick_console.commands:app", "Log in to a gateway's web console.", "console"
         ),
-        "principal": _own("principal:app", "Register companies, people and services."),
-        "unit": _own("unit:app", "Register currencies and tokens."),
-        "account": _own("account:app", "Open, show, freeze and close accounts."),
-        "transfer": _own("payments:transfer_app", "Pay from one account to another."),
-        "status": _own("status:app", "Show the status of all nodes."),
+        "principal": _sdk_entry("principal:app", "Register companies, people and services."),
+        "unit": _sdk_entry("unit:app", "Register currencies and tokens."),
+        "account": _sdk_entry("account:app", "Open, show, freeze and close accounts."),
+        "transfer": _sdk_entry("payments:transfer_app", "Pay from one account to another."),
+        "status": _sdk_entry("status:app", "Show the status of all nodes."),
     },
     "Money": {
-        "issue": _own("payments:issue_app", "Issue new units."),
-        "burn": _own("payments:burn_app", "Destroy units you issued."),
-        "credit": _own("payments:credit_app", "Set an account's credit limit."),
+        "issue": _sdk_entry("payments:issue_app", "Issue new units."),
+        "burn": _sdk_entry("payments:burn_app", "Destroy units you issued."),
+        "credit": _sdk_entry("payments:credit_app", "Set an account's credit limit."),
         "top-up": Entry(
             "tallystick_gateway.cli.top_up:app",
             "Credit customers for payments made outside the ledger.",
             "gateway",
         ),
-        "refund": _own("corrections:refund_app", "Refund a payment that you received."),
-        "dispute": _own("corrections:dispute_app", "Dispute a payment, or respond to a dispute."),
-        "exchange": _own("exchange:app", "Swap one unit for another at a quoted rate."),
-        "channel": _own("channel:app", "Pay for many requests with signed vouchers."),
-        "netting": _own("netting:app", "Net mutual debts and settle the remainder."),
+        "refund": _sdk_entry("corrections:refund_app", "Refund a payment that you received."),
+        "dispute": _sdk_entry(
+            "corrections:dispute_app", "Dispute a payment, or respond to a dispute."
+        ),
+        "exchange": _sdk_entry("exchange:app", "Swap one unit for another at a quoted rate."),
+        "channel": _sdk_entry("channel:app", "Pay for many requests with signed vouchers."),
+        "netting": _sdk_entry("netting:app", "Net mutual debts and settle the remainder."),
     },
     "Between ledgers": {
-        "introduce": _own("introduce:app", "Add a payee on another ledger, or a relayer."),
-        "outcome": _own("cross_ledger:app", "Show the outcome of a cross-ledger payment."),
+        "introduce": _sdk_entry("introduce:app", "Add a payee on another ledger, or a relayer."),
+        "outcome": _sdk_entry("cross_ledger:app", "Show the outcome of a cross-ledger payment."),
         "bridge": Entry(
             "tallystick_bridge.commands:app",
             "Run a relayer for cross-ledger payments.",
@@ -82,57 +84,65 @@ OWN: Final[Panels] = {
         ),
     },
     "Metering and prices": {
-        "market": _own("market:app", "Compare the prices of all sellers."),
-        "reserve": _own("hold:reserve_app", "Place a hold on funds for a seller."),
-        "extend": _own("hold:extend_app", "Increase a hold or extend its expiry."),
-        "capture": _own("hold:capture_app", "Charge a hold for actual usage."),
-        "release": _own("hold:release_app", "Release a hold's remaining funds to the payer."),
-        "hold": _own("hold:list_app", "List holds and their remaining amounts."),
-        "claim": _own("claim:app", "List, pay or waive charges that exceeded a hold."),
-        "meter": _own("meter:app", "Price usage and pay for it in one step."),
-        "prices": _own("prices:app", "Look up prices in public price catalogs, offline."),
+        "market": _sdk_entry("market:app", "Compare the prices of all sellers."),
+        "reserve": _sdk_entry("hold:reserve_app", "Place a hold on funds for a seller."),
+        "extend": _sdk_entry("hold:extend_app", "Increase a hold or extend its expiry."),
+        "capture": _sdk_entry("hold:capture_app", "Charge a hold for actual usage."),
+        "release": _sdk_entry("hold:release_app", "Release a hold's remaining funds to the payer."),
+        "hold": _sdk_entry("hold:list_app", "List holds and their remaining amounts."),
+        "claim": _sdk_entry("claim:app", "List, pay or waive charges that exceeded a hold."),
+        "meter": _sdk_entry("meter:app", "Price usage and pay for it in one step."),
+        "prices": _sdk_entry("prices:app", "Look up prices in public price catalogs, offline."),
     },
     "Selling": {
-        "card": _own("card:app", "Publish, withdraw and show rate cards."),
-        "name": _own("name:app", "Register names of models, meters and regions."),
-        "quote": _own("quote:app", "Sign and verify quotes for individual customers."),
-        "reprice": _own(
+        "card": _sdk_entry("card:app", "Publish, withdraw and show rate cards."),
+        "name": _sdk_entry("name:app", "Register names of models, meters and regions."),
+        "quote": _sdk_entry("quote:app", "Sign and verify quotes for individual customers."),
+        "reprice": _sdk_entry(
             "corrections:reprice_app", "Recalculate a charge and refund the difference."
         ),
-        "bill": _own("bill:app", "Show customers' charges for a month."),
-        "reconcile": _own("reconcile:app", "Compare a provider's request log with its earnings."),
-        "follow": _own("statement:follow_app", "Keep the local history cache current."),
-        "marketplace": _own("marketplace:app", "Set up an internal marketplace from a plan file."),
+        "bill": _sdk_entry("bill:app", "Show customers' charges for a month."),
+        "reconcile": _sdk_entry(
+            "reconcile:app", "Compare a provider's request log with its earnings."
+        ),
+        "follow": _sdk_entry("statement:follow_app", "Keep the local history cache current."),
+        "marketplace": _sdk_entry(
+            "marketplace:app", "Set up an internal marketplace from a plan file."
+        ),
     },
     "Limits and grants": {
-        "key": _own("key:app", "Create, delegate, revoke and recover signing keys."),
-        "limit": _own("limit:app", "Set spending limits on keys and accounts."),
-        "mandate": _own(
+        "key": _sdk_entry("key:app", "Create, delegate, revoke and recover signing keys."),
+        "limit": _sdk_entry("limit:app", "Set spending limits on keys and accounts."),
+        "mandate": _sdk_entry(
             "meter:mandate_app", "Authorize a seller to charge an account, up to a cap."
         ),
-        "grant": _own("grant:grant_app", "Pay a share of another principal's usage."),
-        "list": _own("grant:list_app", "Register the sellers or models that a grant covers."),
-        "relation": _own("grant:relation_app", "Declare which principals are related parties."),
-        "rows": _own("rows:app", "List stored state, such as quotes and ID lists."),
-        "zone": _own("zone:app", "Publish time zones for calendar-based limits."),
+        "grant": _sdk_entry("grant:grant_app", "Pay a share of another principal's usage."),
+        "list": _sdk_entry("grant:list_app", "Register the sellers or models that a grant covers."),
+        "relation": _sdk_entry(
+            "grant:relation_app", "Declare which principals are related parties."
+        ),
+        "rows": _sdk_entry("rows:app", "List stored state, such as quotes and ID lists."),
+        "zone": _sdk_entry("zone:app", "Publish time zones for calendar-based limits."),
     },
     "Operating nodes": {
-        "members": _own("members:app", "Show and track the cluster's membership."),
-        "rules": _own("rules:app", "Show or upgrade the ledger's rules version."),
-        "proposal": _own("proposal:app", "List and sign proposals that need several operators."),
+        "members": _sdk_entry("members:app", "Show and track the cluster's membership."),
+        "rules": _sdk_entry("rules:app", "Show or upgrade the ledger's rules version."),
+        "proposal": _sdk_entry(
+            "proposal:app", "List and sign proposals that need several operators."
+        ),
     },
     "Proofs and reports": {
-        "history": _own("history:app", "List an account's transaction history."),
-        "repeated": _own("repeated:app", "List payment references used more than once."),
-        "show": _own("show:app", "Show the outcome of a submitted envelope."),
-        "statement": _own("statement:app", "Summarise account activity for a period."),
-        "export": _own("export:app", "Export postings and charges to files."),
-        "receipt": _own("receipt:app", "Save a signed receipt that anyone can verify."),
-        "verify": _own("receipt:verify_app", "Verify a signed receipt offline."),
-        "checkpoint": _own(
+        "history": _sdk_entry("history:app", "List an account's transaction history."),
+        "repeated": _sdk_entry("repeated:app", "List payment references used more than once."),
+        "show": _sdk_entry("show:app", "Show the outcome of a submitted envelope."),
+        "statement": _sdk_entry("statement:app", "Summarise account activity for a period."),
+        "export": _sdk_entry("export:app", "Export postings and charges to files."),
+        "receipt": _sdk_entry("receipt:app", "Save a signed receipt that anyone can verify."),
+        "verify": _sdk_entry("receipt:verify_app", "Verify a signed receipt offline."),
+        "checkpoint": _sdk_entry(
             "checkpoint:app", "Save a signed checkpoint and verify the log against it."
         ),
-        "trail": _own("trail:app", "Show the audit log of auditor and operator activity."),
+        "trail": _sdk_entry("trail:app", "Show the audit log of auditor and operator activity."),
     },
 }
 
@@ -174,7 +184,7 @@ def load(name: str) -> "Command":
         raise not_installed(f"`tallystick {name}`", error, entry.extra) from error
     for each in app.registered_commands:
         if each.callback is not None:
-            each.callback = _with_options(each.callback)
+            each.callback = _expand_options(each.callback)
     command = typer.main.get_command(app)
     command.name = name
     if isinstance(command, TyperGroup):
@@ -184,7 +194,7 @@ def load(name: str) -> "Command":
     return command
 
 
-def _with_options(command: Callable[..., None]) -> Callable[..., None]:
+def _expand_options(command: Callable[..., None]) -> Callable[..., None]:
     """Replaces a command's first parameter, a dataclass, with one CLI option per field."""
     signature = inspect.signature(command, eval_str=True)
     own = list(signature.parameters.values())

@@ -55,7 +55,7 @@ class RemoteAddressBook:
             raise ConfigurationError(problem) from error
         return sorted(each.removesuffix(_SUFFIX) for each in files if _FILE.fullmatch(each))
 
-    def agents(self) -> dict[str, Introduction]:
+    def relayers(self) -> dict[str, Introduction]:
         """Returns the relayers' introductions, by name."""
         return {name: self.get(name) for name in self.names() if "@" not in name}
 
@@ -63,9 +63,9 @@ class RemoteAddressBook:
         """Returns the payees' introductions, by name (`payee@ledger`)."""
         return {name: self.get(name) for name in self.names() if "@" in name}
 
-    def one_of_each_ledger(self) -> dict[str, Introduction]:
+    def one_payee_per_ledger(self) -> dict[str, Introduction]:
         """Returns one payee's introduction for each remote ledger, by ledger name."""
-        names = {_ledger_of(each): each for each in self.names() if "@" in each}
+        names = {_ledger_name(each): each for each in self.names() if "@" in each}
         return {ledger_name: self.get(name) for ledger_name, name in names.items()}
 
     def history(self, payee: Introduction) -> History:
@@ -81,7 +81,7 @@ class RemoteAddressBook:
         learned = self._learned[payee.ledger_id]
         return learned if learned.continues(payee.history) else payee.history
 
-    def learn(self, file: MembersFile, history: History) -> None:
+    def save_history(self, file: MembersFile, history: History) -> None:
         """Caches a remote ledger's verified membership, and saves it for `tallystick verify`."""
         self._learned[file.genesis.ledger_id] = history
         if path := self._members_path(file.genesis.ledger_id):
@@ -161,9 +161,9 @@ class RemoteAddressBook:
         """Raises InvalidArgument if the introduction `new` conflicts with the introduction
         `other`.
         """
-        old, ledger_name = self.get(other), _ledger_of(other)
+        old, ledger_name = self.get(other), _ledger_name(other)
         if old.ledger_id != new.ledger_id:
-            if ledger_name == _ledger_of(name):
+            if ledger_name == _ledger_name(name):
                 raise InvalidArgument(
                     f"The address book already uses the name {ledger_name} for a different ledger.",
                     advice="Choose another name after the @.",
@@ -226,8 +226,8 @@ def known_histories(where: AddressBook | Path) -> dict[str, History]:
     known, found = RemoteAddressBook(where), dict[str, History]()
     for name, payee in known.payees().items():
         history = known.history(payee)
-        if len(history.steps) > len(found.setdefault(_ledger_of(name), history).steps):
-            found[_ledger_of(name)] = history
+        if len(history.steps) > len(found.setdefault(_ledger_name(name), history).steps):
+            found[_ledger_name(name)] = history
     return found
 
 
@@ -235,7 +235,7 @@ def share_id_prefix(one: LedgerId, other: LedgerId) -> bool:
     return one[:_NAMING_BYTES] == other[:_NAMING_BYTES]
 
 
-def _ledger_of(name: str) -> str:
+def _ledger_name(name: str) -> str:
     return name.partition("@")[2]
 
 

@@ -25,10 +25,10 @@ from tallystick.building.references import reference_number, resolve_idempotency
 from tallystick.cross_ledger.address_book import PROBABLY_FORGED, RemoteAddressBook, share_id_prefix
 from tallystick.cross_ledger.history_search import first_confirmed
 from tallystick.cross_ledger.introductions import Introduction, make_introduction
-from tallystick.cross_ledger.payment_outcomes import Outcomes
+from tallystick.cross_ledger.payment_outcomes import OutcomeTracker
 from tallystick.cross_ledger.payments import BegunPayment, BridgedPayment, Route
 from tallystick.cross_ledger.route_offers import MAX_DELIVERED
-from tallystick.cross_ledger.routing import RouteRequest, order
+from tallystick.cross_ledger.routing import RouteRequest, route_sort_key
 from tallystick.errors import InvalidArgument, NoRoute, ReferenceTaken, ReferenceUsed
 from tallystick.keys.keyfile import Signer
 from tallystick.reading.history import HistoryRecord
@@ -52,7 +52,7 @@ class Bridges(Resource):
         super().__init__(connection)
         self._known = RemoteAddressBook(connection.ids.directory)
         self._units: dict[AccountId, UnitId] = {}
-        self._of_loop: Outcomes | None = None
+        self._of_loop: OutcomeTracker | None = None
 
     async def introduction(
         self,
@@ -80,7 +80,7 @@ class Bridges(Resource):
             ConfigurationError: The client was not given the genesis.
         """
         account, book = self._ids.account(account), self._ids.book
-        unit = await self._unit_of(account, signer)
+        unit = await self._account_unit(account, signer)
         record = await Units(self._connection).registered(unit, signer=signer)
         decimals = self._ids.decimals(unit) if record is None else (record.symbol, record.exponent)
         called = book.account_name(account)
@@ -199,7 +199,7 @@ class Bridges(Resource):
             NoRoute: No relayer offers a route. The error gives the reason for each relayer.
             InvalidArgument: A name is not in the address book, or a number is out of range.
         """
-        introduced = self._payee(payee, 1 if spend else amount)
+        introduced = self._resolve_payee(payee, 1 if spend else amount)
         if not 1 <= patience_s < math.inf or not most_held_s > 0:
             raise InvalidArgument(
                 "patience_s must be at least 1 second, and most_held_s must be positive."
@@ -215,14 +215,14 @@ class Bridges(Resource):
             raise InvalidArgument(
                 f"Invalid relayer name: {via!r}. A relayer's name does not contain @."
             )
-        agents = {via: self._known.get(via)} if via else self._known.agents()
-        unit = await self._unit_of(self._ids.account(from_account), signer)
+        agents = {via: self._known.get(via)} if via else self._known.relayers()
+        unit = await self._account_unit(self._ids.account(from_account), signer)
         # If the cached offers contain no route, fetch fresh ones.
         for since_s in (None, asyncio.get_running_loop().time()):
-            asked = (self._route(wish, *each, unit, since_s) for each in agents.items())
+            asked = (self._find_route(wish, *each, unit, since_s) for each in agents.items())
             found = await asyncio.gather(*asked)
             if routes := [each for each in found if isinstance(each, Route)]:
-                return sorted(routes, key=order)
+                return sorted(routes, key=route_sort_key)
         raise NoRoute(payee, dict(zip(agents, map(str, found), strict=True)))
 
     async def send(
@@ -264,7 +264,7 @@ class Bridges(Resource):
             deadline_s=deadline_s,
         )
         is_new = begun.route is not None
-        return await self._outcomes.of(begun, signer, time.left_s or 0, is_new=is_new)
+        return await self._outcomes.wait_for(begun, signer, time.left_s or 0, is_new=is_new)
 
     async def begin(
         self,
@@ -311,7 +311,7 @@ class Bridges(Resource):
             TallystickError: See `routes` and `holds.reserve`.
         """
         reference, unique = resolve_idempotency_key(idempotency_key, reference, unique)
-        account, introduced = self._ids.account(from_account), self._payee(payee, amount)
+        account, introduced = self._ids.account(from_account), self._resolve_payee(payee, amount)
         destination = Destination.of(introduced.ledger_id, introduced.account, amount)
         time = TimeLeft(deadline_s)
         try:
@@ -345,7 +345,9 @@ class Bridges(Resource):
             first = await self.find(account, reference, signer=signer) if unique else None
             if first is None and isinstance(error, NoRoute):
                 raise
-            first = first or await self._search(account, _having(reference), signer)
+            first = first or await self._find_payment(
+                account, _reference_matcher(reference), signer
+            )
             if first is None:
                 raise ReferenceTaken(
                     f"Reference {reference} was already used for a different request."
@@ -391,7 +393,7 @@ class Bridges(Resource):
                     "from_account is required when the payment is given as a hold ID."
                 )
             account = self._ids.account(from_account)
-            found = await self._search(account, lambda made, _: made == hold, signer)
+            found = await self._find_payment(account, lambda made, _: made == hold, signer)
             if found is None:
                 raise InvalidArgument(
                     f"{self._ids.account_text(account)} has no cross-ledger payment with hold "
@@ -399,7 +401,7 @@ class Bridges(Resource):
                 )
             payment = found
         within_s = limits.DEFAULT_ARRIVAL_S if deadline_s is None else deadline_s
-        return await self._outcomes.of(payment, signer, within_s, is_new=False)
+        return await self._outcomes.wait_for(payment, signer, within_s, is_new=False)
 
     async def find(
         self,
@@ -413,14 +415,15 @@ class Bridges(Resource):
         Searches the account's entire history of holds for the relayers in the address book.
         """
         account = self._ids.account(from_account)
-        agents: set[AccountId | None] = {each.account for each in self._known.agents().values()}
+        agents: set[AccountId | None] = {each.account for each in self._known.relayers().values()}
         searches = (
-            self._search(account, _having(reference), signer, each) for each in agents or {None}
+            self._find_payment(account, _reference_matcher(reference), signer, each)
+            for each in agents or {None}
         )
         found = filter(None, await asyncio.gather(*searches))
         return max(found, key=lambda each: each.sequence, default=None)
 
-    async def _search(
+    async def _find_payment(
         self,
         account: AccountId,
         is_wanted: Callable[[bytes, Reserve], bool],
@@ -443,12 +446,12 @@ class Bridges(Resource):
         return BegunPayment(HoldId(found.made), account, *terms, *times)
 
     @property
-    def _outcomes(self) -> Outcomes:
+    def _outcomes(self) -> OutcomeTracker:
         if self._of_loop is None or self._of_loop.loop is not asyncio.get_running_loop():
-            self._of_loop = Outcomes(self._connection, self._known)
+            self._of_loop = OutcomeTracker(self._connection, self._known)
         return self._of_loop
 
-    def _payee(self, name: str, amount: int) -> Introduction:
+    def _resolve_payee(self, name: str, amount: int) -> Introduction:
         if not 1 <= require_amount(amount) <= MAX_DELIVERED:
             raise InvalidArgument(
                 "The amount of a cross-ledger payment must be from 1 to 2**96 - 1 minor units."
@@ -459,7 +462,7 @@ class Bridges(Resource):
             )
         return self._known.get(name)
 
-    async def _unit_of(self, account: AccountId, signer: Signer | SigningKey | None) -> UnitId:
+    async def _account_unit(self, account: AccountId, signer: Signer | SigningKey | None) -> UnitId:
         """Returns an account's unit, cached after the first lookup.
 
         The lookup also checks, before funds are reserved, that the key can track the payment.
@@ -475,7 +478,7 @@ class Bridges(Resource):
             self._units[account] = row.unit
         return self._units[account]
 
-    async def _route(
+    async def _find_route(
         self,
         wish: RouteRequest,
         name: str,
@@ -501,6 +504,6 @@ class Bridges(Resource):
             raise NoRoute(wish.name, {route.agent: found})
 
 
-def _having(reference: int | str) -> Callable[[bytes, Reserve], bool]:
+def _reference_matcher(reference: int | str) -> Callable[[bytes, Reserve], bool]:
     number = reference_number(reference)
     return lambda _, record: record.unique and record.reference == number

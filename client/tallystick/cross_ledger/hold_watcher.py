@@ -29,7 +29,7 @@ from tallystick_ledger.signing.keys import SigningKey
 _ENDS: Final = frozenset({Cause.CAPTURE, Cause.RELEASE, Cause.EXPIRY})
 
 
-class _Watch:
+class _Subscription:
     """The state of one subscription to account history: the holds seen to close, and the tasks
     waiting for them.
 
@@ -43,17 +43,17 @@ class _Watch:
         self.task: asyncio.Task[None] | None = None
 
     def note(self, record: HistoryRecord) -> None:
-        for hold in _ended_by(record):
-            self.tell(hold, record)
+        for hold in _closed_hold_ids(record):
+            self.notify(hold, record)
             self.ended[hold] = record
         while len(self.ended) > limits.MAX_ENDS_KEPT:
             self.since = self.ended.popitem(last=False)[1].sequence + 1
 
     def fail(self, error: Exception) -> None:
         for hold in self.waiting:
-            self.tell(hold, error)
+            self.notify(hold, error)
 
-    def tell(self, hold: bytes, news: HistoryRecord | Exception) -> None:
+    def notify(self, hold: bytes, news: HistoryRecord | Exception) -> None:
         for each in self.waiting.get(hold, ()):
             if not each.done():
                 each.set_result(news)
@@ -65,30 +65,30 @@ class HoldWatcher:
     def __init__(self, connection: Connection) -> None:
         self._connection = connection
         self._history = History(connection)
-        self._watches: dict[tuple[bytes, bytes, bytes], _Watch] = {}
+        self._watches: dict[tuple[bytes, bytes, bytes], _Subscription] = {}
 
-    async def confirmed(
+    async def confirmed_closure(
         self, payment: BegunPayment, signer: Signer | SigningKey | None
     ) -> HistoryRecord | None:
         """Returns the record that closed a hold, confirmed by two nodes, or None if the hold is
         still open.
         """
-        wanted = replace(_wanted(payment), since_ns=payment.timestamp_ns)
+        wanted = replace(_history_filter(payment), since_ns=payment.timestamp_ns)
         return await first_confirmed(
             self._connection,
             payment.account,
             wanted,
-            lambda record: payment.hold in _ended_by(record),
+            lambda record: payment.hold in _closed_hold_ids(record),
             signer,
         )
 
-    async def _search(
+    async def _find_closure(
         self, payment: BegunPayment, signer: Signer | SigningKey | None
     ) -> HistoryRecord | int:
         """Returns the record that closed the hold or, if there is none yet, the sequence number to
         continue from.
         """
-        wanted, token = replace(_wanted(payment), since_ns=payment.timestamp_ns), b""
+        wanted, token = replace(_history_filter(payment), since_ns=payment.timestamp_ns), b""
         while True:
             page = await self._history.page(
                 payment.account,
@@ -99,7 +99,7 @@ class HoldWatcher:
                 signer=signer,
             )
             for record in page.records:
-                if payment.hold in _ended_by(record):
+                if payment.hold in _closed_hold_ids(record):
                     return record
             if not (token := page.page_token):
                 return page.next_sequence
@@ -116,15 +116,15 @@ class HoldWatcher:
         key = payment.account, payment.agent_account, reader.public_key
         watch, looking = self._watches.get(key), None
         if watch is None or watch.task is None or watch.task.done():
-            watch = self._watches[key] = _Watch(since)
+            watch = self._watches[key] = _Subscription(since)
             watch.task = asyncio.create_task(self._follow(watch, payment, reader))
-            looking = asyncio.create_task(self._look(watch, payment, reader))
+            looking = asyncio.create_task(self._check_hold(watch, payment, reader))
         if payment.hold in watch.ended:
             return watch.ended[payment.hold]
         end: asyncio.Future[HistoryRecord | Exception] = asyncio.Future()
         watch.waiting.setdefault(payment.hold, []).append(end)
         try:
-            found = await self._search(payment, signer) if since < watch.since else since
+            found = await self._find_closure(payment, signer) if since < watch.since else since
             news = await end if isinstance(found, int) else found
         finally:
             if looking is not None:
@@ -139,16 +139,20 @@ class HoldWatcher:
             raise news
         return news
 
-    async def _look(self, watch: _Watch, payment: BegunPayment, reader: SigningKey) -> None:
+    async def _check_hold(
+        self, watch: _Subscription, payment: BegunPayment, reader: SigningKey
+    ) -> None:
         with suppress(TallystickError):  # the subscription reports any error
             for delay_s in limits.FIRST_LOOKS_S:
                 await asyncio.sleep(delay_s)
-                found = await self._search(payment, reader)
+                found = await self._find_closure(payment, reader)
                 if not isinstance(found, int):
-                    watch.tell(payment.hold, found)
+                    watch.notify(payment.hold, found)
                     return
 
-    async def _follow(self, watch: _Watch, payment: BegunPayment, reader: SigningKey) -> None:
+    async def _follow(
+        self, watch: _Subscription, payment: BegunPayment, reader: SigningKey
+    ) -> None:
         """Streams the account's history into `watch`, reconnecting after failures.
 
         Retries indefinitely, because each payment has its own deadline.
@@ -157,7 +161,10 @@ class HoldWatcher:
         while True:
             try:
                 records = self._history.watch(
-                    payment.account, wanted=_wanted(payment), from_sequence=position, signer=reader
+                    payment.account,
+                    wanted=_history_filter(payment),
+                    from_sequence=position,
+                    signer=reader,
                 )
                 async with aclosing(records):
                     async for record in records:
@@ -173,7 +180,7 @@ class HoldWatcher:
             await asyncio.sleep(limits.BACKOFF_MAX_S)
 
 
-def _wanted(payment: BegunPayment) -> HistoryFilter:
+def _history_filter(payment: BegunPayment) -> HistoryFilter:
     """Returns a filter for executed records between the payer and the relayer.
 
     It does not filter by kind, which would omit expired holds.
@@ -181,7 +188,7 @@ def _wanted(payment: BegunPayment) -> HistoryFilter:
     return HistoryFilter(outcome=Outcome.EXECUTED, counterparty=payment.agent_account)
 
 
-def _ended_by(record: HistoryRecord) -> Iterator[bytes]:
+def _closed_hold_ids(record: HistoryRecord) -> Iterator[bytes]:
     """Yields the IDs of the holds that a record captured, released or expired.
 
     The first such record is decisive: no delivery can follow a capture without one.

@@ -56,7 +56,7 @@ async def get(url: str, max_bytes: int, within_s: float) -> str:
 
 async def _get(url: str, max_bytes: int) -> bytes:
     parts = urlsplit(url)
-    tls = _tls() if parts.scheme == "https" else None
+    tls = _tls_context() if parts.scheme == "https" else None
     port = parts.port or (443 if tls else 80)
     reader, writer = await asyncio.open_connection(parts.hostname, port, ssl=tls)
     try:
@@ -108,5 +108,5 @@ async def _next_event(connection: h11.Connection, reader: asyncio.StreamReader) 
 
 
 @cache
-def _tls() -> ssl.SSLContext:
+def _tls_context() -> ssl.SSLContext:
     return ssl.create_default_context()

@@ -95,7 +95,7 @@ class Introduction:
                 )
             text = text.removeprefix("\ufeff")  # `Path.read_text` keeps the byte-order mark
             content = signed_json.parse_text(FORMAT, text, _NAMES)
-            key = PublicKey(signed_json.bytes_of("key", content["key"], KEY_BYTES))
+            key = PublicKey(signed_json.decode_hex("key", content["key"], KEY_BYTES))
             signed_json.require_signature(content, key)
             if not is_acceptable_key(key):
                 raise FieldError("the signing key is weak, so anyone can forge its signature")
@@ -105,9 +105,9 @@ class Introduction:
             encode_symbol(content["symbol"])
             require_uint("exponent", content["exponent"], MAX_UNIT_EXPONENT)
             return cls(
-                _history(content),
-                AccountId(signed_json.bytes_of("account", content["account"], ID_BYTES)),
-                UnitId(signed_json.bytes_of("unit", content["unit"], ID_BYTES)),
+                _parse_history(content),
+                AccountId(signed_json.decode_hex("account", content["account"], ID_BYTES)),
+                UnitId(signed_json.decode_hex("unit", content["unit"], ID_BYTES)),
                 content["symbol"],
                 content["exponent"],
                 require_name(content["name"]),
@@ -186,7 +186,7 @@ def require_url(url: str) -> str:
     )
 
 
-def _history(content: dict[str, Any]) -> History:
+def _parse_history(content: dict[str, Any]) -> History:
     try:
         genesis = Genesis.decode(base64.b64decode(content["genesis"], validate=True))
     except ValueError as error:

@@ -38,7 +38,7 @@ from tallystick_ledger.results import Cause
 from tallystick_ledger.signing.keys import SigningKey
 
 
-class Outcomes:
+class OutcomeTracker:
     """Waits for cross-ledger payments to finish and collects their proofs.
 
     It is bound to one event loop. `agents` is the client for requests to relayers.
@@ -54,7 +54,7 @@ class Outcomes:
         self._turns = asyncio.Semaphore(limits.RECEIPTS_AT_ONCE)
         self._node_missed_s = -math.inf
 
-    async def of(
+    async def wait_for(
         self,
         payment: BegunPayment,
         signer: Signer | SigningKey | None,
@@ -65,29 +65,29 @@ class Outcomes:
         """Waits for a payment to finish, and returns it with proof of delivery."""
         until_s = self.loop.time() + within_s
         try:
-            end = None if is_new else await self._ends.confirmed(payment, signer)
+            end = None if is_new else await self._ends.confirmed_closure(payment, signer)
             if end is None:
                 async with asyncio.timeout_at(until_s):
                     end = await self._ends.wait(payment, signer)
                 # A receipt proves a capture, but returned funds need confirmation by a second node.
-                if not isinstance(_ending(payment, end), Capture):
-                    end = await self._ends.confirmed(payment, signer)
+                if not isinstance(_closing_record(payment, end), Capture):
+                    end = await self._ends.confirmed_closure(payment, signer)
             if end is None:
                 raise ProtocolError("only one node reports that the funds were returned")
-            record = _ending(payment, end)
+            record = _closing_record(payment, end)
         except TimeoutError:
-            raise _under_way(payment, "is in progress") from None
+            raise _in_flight_error(payment, "is in progress") from None
         except TallystickError as error:
-            raise _under_way(
+            raise _in_flight_error(
                 payment, f"may be in progress ({error.details.rstrip('.')})"
             ) from error
         if isinstance(record, Capture):
             until_s = max(until_s, self.loop.time() + limits.PROOF_GRACE_S)
-            return await self._proved(payment, end, record, signer, until_s)
+            return await self._collect_receipts(payment, end, record, signer, until_s)
         self.agents.forget_offers()  # the price may have changed, or the route is closed
-        raise _returned(payment, record if isinstance(record, Release) else None)
+        raise _returned_error(payment, record if isinstance(record, Release) else None)
 
-    async def _proved(
+    async def _collect_receipts(
         self,
         payment: BegunPayment,
         end: HistoryRecord,
@@ -96,10 +96,10 @@ class Outcomes:
         until_s: float,
     ) -> BridgedPayment:
         capture, name = None, ("the relayer")
-        asking = asyncio.create_task(self._transfer(payment, record.delivered))
+        asking = asyncio.create_task(self._transfer_receipt(payment, record.delivered))
         try:
             async with asyncio.timeout_at(until_s):
-                capture = await self._capture(payment, end.sequence, signer)
+                capture = await self._capture_receipt(payment, end.sequence, signer)
                 transfer = await asking
             crossing = check_crossing(capture, transfer)
             proved = crossing.hold, crossing.payee, crossing.amount
@@ -131,7 +131,7 @@ class Outcomes:
             payment.hold, crossing.amount, crossing.price, fee, payment.sequence, capture, transfer
         )
 
-    async def _capture(
+    async def _capture_receipt(
         self, payment: BegunPayment, sequence: int, signer: Signer | SigningKey | None
     ) -> SignedReceipt:
         """Returns a receipt for the hold's capture, signed by all nodes if possible, or else by a
@@ -155,7 +155,7 @@ class Outcomes:
             raise ProtocolError(f"No node has a receipt for record {sequence}.")
         return found
 
-    async def _transfer(self, payment: BegunPayment, sequence: int) -> SignedReceipt:
+    async def _transfer_receipt(self, payment: BegunPayment, sequence: int) -> SignedReceipt:
         if not sequence:
             raise BadResponseError("did not identify a transfer")
         agent, payee = self._parties(payment)
@@ -165,7 +165,10 @@ class Outcomes:
         """Returns the introductions of the relayer and of a payee on the destination ledger."""
         if payment.route is not None:
             return self._known.get(payment.route.agent), self._known.get(payment.route.payee)
-        agents, payees = self._known.agents().values(), self._known.one_of_each_ledger().values()
+        agents, payees = (
+            self._known.relayers().values(),
+            self._known.one_payee_per_ledger().values(),
+        )
         with suppress(StopIteration):
             return (
                 next(each for each in agents if each.account == payment.agent_account),
@@ -176,7 +179,7 @@ class Outcomes:
         )
 
 
-def _ending(payment: BegunPayment, end: HistoryRecord) -> Record | Raw | None:
+def _closing_record(payment: BegunPayment, end: HistoryRecord) -> Record | Raw | None:
     """Returns the record that closed the hold, or None if the hold expired."""
     if (Cause.EXPIRY, payment.hold) in ((each.cause, each.origin) for each in end.effects):
         return None
@@ -186,7 +189,7 @@ def _ending(payment: BegunPayment, end: HistoryRecord) -> Record | Raw | None:
         raise ProtocolError(f"a node returned an invalid record: {error}") from error
 
 
-def _under_way(payment: BegunPayment, state: str) -> PaymentUnderWay:
+def _in_flight_error(payment: BegunPayment, state: str) -> PaymentUnderWay:
     return PaymentUnderWay(
         f"The payment with hold {payment.hold.hex()} {state}. If the relayer does nothing, the "
         f"funds are returned at {format_instant(payment.expires_at_ns)} UTC.",
@@ -195,7 +198,7 @@ def _under_way(payment: BegunPayment, state: str) -> PaymentUnderWay:
     )
 
 
-def _returned(payment: BegunPayment, release: Release | None) -> PaymentReturned:
+def _returned_error(payment: BegunPayment, release: Release | None) -> PaymentReturned:
     hold, ids = payment.hold.hex(), (payment.hold, payment.account)
     if release is None:
         expired = PaymentExpired(f"Hold {hold} has expired, and the funds were returned.", *ids)

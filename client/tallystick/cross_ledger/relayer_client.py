@@ -60,7 +60,7 @@ class RelayerClient:
         if heard and heard.at_s >= (self._clock_s() - heard.kept_s if since_s is None else since_s):
             return heard.offers
         if key not in self._asking:
-            self._asking[key] = self._connection.finisher.begin(self._ask(agent))
+            self._asking[key] = self._connection.finisher.spawn(self._fetch_offers(agent))
             self._asking[key].add_done_callback(lambda _: self._asking.pop(key))
         return (await asyncio.shield(self._asking[key])).offers
 
@@ -68,7 +68,7 @@ class RelayerClient:
         """Clears the cached offers, but keeps the cached errors of relayers that gave no offers."""
         self._heard = {key: each for key, each in self._heard.items() if not _has_offers(each)}
 
-    async def _ask(self, agent: Introduction) -> _Response:
+    async def _fetch_offers(self, agent: Introduction) -> _Response:
         url, began_s = f"{agent.url}/offers/{agent.ledger_id.hex()}", self._clock_s()
         offers: list[RouteOffer] | str
         try:
@@ -77,7 +77,7 @@ class RelayerClient:
         except BadResponseError as error:
             offers = str(error)
         except InvalidArgument as error:
-            offers = f"sent invalid offers ({_shown(error.__cause__ or error.details)})"
+            offers = f"sent invalid offers ({_describe_error(error.__cause__ or error.details)})"
         # An unresponsive relayer must not delay every payment that uses another one.
         is_silent = isinstance(offers, str) and self._clock_s() - began_s > limits.OFFERS_KEPT_S / 2
         heard = _Response(
@@ -103,12 +103,12 @@ class RelayerClient:
             try:
                 _verify(receipt, history)
             except LedgerError:
-                _verify(receipt, await self._newer(agent, history))
+                _verify(receipt, await self._fetch_newer_history(agent, history))
         except LedgerError as error:
-            raise BadResponseError(f"sent an invalid receipt ({_shown(error)})") from error
+            raise BadResponseError(f"sent an invalid receipt ({_describe_error(error)})") from error
         return receipt
 
-    async def _newer(self, agent: Introduction, history: History) -> History:
+    async def _fetch_newer_history(self, agent: Introduction, history: History) -> History:
         """Fetches a newer membership history from the relayer, or returns `history`."""
         path = f"members/{history.genesis.ledger_id.hex()}"
         try:
@@ -118,7 +118,7 @@ class RelayerClient:
             return history
         if not newer.continues(history):
             return history
-        self._known.learn(file, newer)
+        self._known.save_history(file, newer)
         return newer
 
     async def _get(self, agent: Introduction, path: str, max_bytes: int) -> str:
@@ -147,5 +147,5 @@ def _verify(receipt: SignedReceipt, history: History) -> None:
     endorsement.require(history.at(endorsement.checkpoint.size).majority)
 
 
-def _shown(cause: object) -> str:
+def _describe_error(cause: object) -> str:
     return for_terminal(str(cause)[:_SHOWN_CHARACTERS])

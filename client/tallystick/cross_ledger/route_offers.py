@@ -144,13 +144,15 @@ def read_offers(text: str, public_key: bytes) -> list[RouteOffer]:
         listed = content["offers"]
         if not isinstance(listed, list) or len(listed) > limits.MAX_ROUTE_OFFERS:
             raise FieldError(f"offers must be a list of at most {limits.MAX_ROUTE_OFFERS} items")
-        return [_offer(each) for each in listed]
+        return [_parse_offer(each) for each in listed]
     except LedgerError as error:
         raise InvalidArgument(f"Invalid list of offers: {error}.") from error
 
 
-def _offer(value: object) -> RouteOffer:
-    content = signed_json.object_of("an offer", value, [each.name for each in fields(RouteOffer)])
+def _parse_offer(value: object) -> RouteOffer:
+    content = signed_json.require_object(
+        "an offer", value, [each.name for each in fields(RouteOffer)]
+    )
     for name, length in _LENGTHS.items():
-        content[name] = signed_json.bytes_of(name, content[name], length)
+        content[name] = signed_json.decode_hex(name, content[name], length)
     return RouteOffer(**content)

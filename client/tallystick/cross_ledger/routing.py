@@ -37,16 +37,16 @@ class RouteRequest:
                 each,
             )
             for each in offers
-            if _ends(each) == ends
+            if _route_endpoints(each) == ends
         ]
-        routes.sort(key=order)
-        reasons = [self._objection(each, agent, now_ns) for each in routes]
+        routes.sort(key=route_sort_key)
+        reasons = [self._rejection_reason(each, agent, now_ns) for each in routes]
         if "" in reasons:
             return routes[reasons.index("")]
         return reasons[0] if reasons else f"does not offer {self.payee.symbol} on that ledger"
 
-    def _objection(self, route: Route, agent: Introduction, now_ns: int) -> str:
-        offer, here, there = route.offer, writer(agent), writer(self.payee)
+    def _rejection_reason(self, route: Route, agent: Introduction, now_ns: int) -> str:
+        offer, here, there = route.offer, amount_formatter(agent), amount_formatter(self.payee)
         if offer.valid_until_ns <= now_ns:
             return "has only an expired offer"
         if not offer.least <= route.amount <= offer.most:
@@ -62,14 +62,14 @@ class RouteRequest:
         return ""
 
 
-def order(route: Route) -> tuple[int, int, int, float]:
+def route_sort_key(route: Route) -> tuple[int, int, int, float]:
     """Returns a sort key that ranks routes by amount, price, speed and hold duration."""
     return -route.amount, route.price, route.arrival_ms, route.held_s
 
 
-def writer(party: Introduction) -> Callable[[int], str]:
+def amount_formatter(party: Introduction) -> Callable[[int], str]:
     return lambda steps: format_amount(steps, party.symbol, party.exponent)
 
 
-def _ends(offer: RouteOffer) -> tuple[bytes, ...]:
+def _route_endpoints(offer: RouteOffer) -> tuple[bytes, ...]:
     return offer.from_ledger, offer.agent_account, offer.from_unit, offer.to_ledger, offer.to_unit

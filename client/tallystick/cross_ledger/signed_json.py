@@ -19,7 +19,7 @@ _DIGITS: Final = frozenset("0123456789abcdef")
 
 def sign_text(kind: str, content: Mapping[str, object], key: SigningKey) -> str:
     whole = {"format": kind, **content}
-    return json.dumps(whole | {"signature": key.sign(_message(whole)).hex()}, indent=1) + "\n"
+    return json.dumps(whole | {"signature": key.sign(_signing_input(whole)).hex()}, indent=1) + "\n"
 
 
 def parse_text(kind: str, text: str, names: Collection[str]) -> dict[str, Any]:
@@ -31,31 +31,31 @@ def parse_text(kind: str, text: str, names: Collection[str]) -> dict[str, Any]:
     content = parse_json(text)
     if not isinstance(content, dict) or content.get("format") != kind:
         raise FieldError(f"the document's format is not {kind}")
-    return object_of("it", content, ("format", "signature", *names))
+    return require_object("it", content, ("format", "signature", *names))
 
 
 def require_signature(content: Mapping[str, object], key: bytes) -> None:
-    signature = bytes_of("signature", content["signature"], SIGNATURE_BYTES)
+    signature = decode_hex("signature", content["signature"], SIGNATURE_BYTES)
     signed = {name: value for name, value in content.items() if name != "signature"}
-    if not is_valid_signature(key, _message(signed), signature):
+    if not is_valid_signature(key, _signing_input(signed), signature):
         raise FieldError(f"the document was not signed by key {key.hex()}")
 
 
-def object_of(name: str, value: object, names: Collection[str]) -> dict[str, Any]:
+def require_object(name: str, value: object, names: Collection[str]) -> dict[str, Any]:
     """Returns `value`, or raises FieldError unless it has exactly the keys `names`."""
     if not isinstance(value, dict) or value.keys() != set(names):
         raise FieldError(f"{name} must be an object with the keys {', '.join(names)}")
     return value
 
 
-def bytes_of(name: str, value: object, length: int) -> bytes:
+def decode_hex(name: str, value: object, length: int) -> bytes:
     """Decodes a lowercase hex string of `length` bytes, or raises FieldError."""
     if not isinstance(value, str) or len(value) != 2 * length or not _DIGITS.issuperset(value):
         raise FieldError(f"{name} must be {2 * length} hexadecimal digits")
     return bytes.fromhex(value)
 
 
-def _message(content: Mapping[str, object]) -> bytes:
+def _signing_input(content: Mapping[str, object]) -> bytes:
     try:
         text = json.dumps(content, sort_keys=True, separators=(",", ":"))
     except RecursionError as error:

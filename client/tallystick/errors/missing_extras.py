@@ -33,14 +33,14 @@ def not_installed(subject: str, error: ModuleNotFoundError, extra: str) -> Confi
         extra: The extra in `pyproject.toml` that provides the feature.
     """
     packages = _absent_packages(extra)
-    install = _pip("install", *packages) if packages else ""
+    install = _pip_command("install", *packages) if packages else ""
     if extra not in _WITH_CORE or _has_core():
         return ConfigurationError(
             f"{subject} needs {error.name}, which is not installed.",
             advice=f"Run: {install}" if install else f"Install Tallystick with the {extra} extra.",
         )
-    source = _source()
-    again = _pip("install", "--force-reinstall", "--no-deps", "--no-cache-dir", *source)
+    source = _install_source()
+    again = _pip_command("install", "--force-reinstall", "--no-deps", "--no-cache-dir", *source)
     then = (
         f"run: {' && '.join(filter(None, (install, again)))}"
         if source
@@ -60,7 +60,7 @@ def _has_core() -> bool:
         return False
 
 
-def _pip(*arguments: str) -> str:
+def _pip_command(*arguments: str) -> str:
     return shlex.join([sys.executable, "-m", "pip", *arguments])
 
 
@@ -94,7 +94,7 @@ def _is_installed(package: str) -> bool:
     return True
 
 
-def _source() -> list[str]:
+def _install_source() -> list[str]:
     """Returns the pip arguments that reinstall Tallystick from its original source.
 
     The result is empty if the source is a wheel or is unknown.

@@ -5,7 +5,14 @@ from functools import wraps
 from types import TracebackType
 from typing import Concatenate, ParamSpec, Self, TypeVar
 
-from tallystick.base.blocking_calls import Blocking, awaited, background_loop, returning, run, waits
+from tallystick.base.blocking_calls import (
+    Blocking,
+    as_coroutine,
+    background_loop,
+    run,
+    set_return_type,
+    waits,
+)
 from tallystick.errors import TallystickError
 from tallystick.holding.reservation import Hold, Reservation
 from tallystick.results import Receipt
@@ -110,6 +117,6 @@ def opens(
 
     @wraps(method)
     def opening(self: Blocking[_Twin_co], /, *args: _P.args, **kwargs: _P.kwargs) -> BlockingHold:
-        return BlockingHold(run(awaited(method(self._twin, *args, **kwargs))))
+        return BlockingHold(run(as_coroutine(method(self._twin, *args, **kwargs))))
 
-    return returning(BlockingHold, opening)
+    return set_return_type(BlockingHold, opening)

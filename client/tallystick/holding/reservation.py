@@ -18,7 +18,7 @@ from typing import Any, Final, Protocol, TypeAlias
 from tallystick.base.connection import Connection
 from tallystick.base.hold_renewal import HoldRenewer
 from tallystick.base.rate_card_reader import CardReader
-from tallystick.base.refusal_details import in_unit
+from tallystick.base.refusal_details import format_amount
 from tallystick.building.draft import require_amount
 from tallystick.errors import (
     ConnectionFailed,
@@ -36,7 +36,7 @@ from tallystick.keys.keyfile import Signer
 from tallystick.prices.price_lines import STANDARD
 from tallystick.prices.usage import Usage, parse_usage
 from tallystick.results import Receipt
-from tallystick.transport.background_tasks import BackgroundTasks, report
+from tallystick.transport.background_tasks import BackgroundTasks, log_failure
 from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import HoldId, TimestampNs
 from tallystick_ledger.records import CaptureSource, Overrun, Reserve, ServedUsage
@@ -47,7 +47,7 @@ _NS_PER_S: Final = 1_000_000_000
 
 
 @dataclass(frozen=True, slots=True)
-class _Reading:
+class _UnpricedUsage:
     """Observed usage that has not been priced yet."""
 
     usage: Usage
@@ -139,7 +139,7 @@ class Hold:
         self.life_s = self.left_s()
         self._captured = 0
         self._observed = 0
-        self._reading: _Reading | None = None  # observed, and not priced yet
+        self._reading: _UnpricedUsage | None = None  # observed, and not priced yet
         self._bill: _Bill | None = None  # the latest bill that the hold covers
         self._billed: _Bill | None = None  # the latest captured bill
         self._capture_receipt: Receipt | None = None
@@ -243,12 +243,12 @@ class Hold:
             )
         self._observed = min(amount, self.maximum)  # charged even if this is cancelled below
         self._source = source
-        self._owe()
+        self._ensure_capture()
         await self._reserve_for(amount)
         self._observed = min(amount, self.maximum)
         if amount > self.maximum:
             self._is_cut = True
-            raise self._exhausted(self.maximum) from self._refusal
+            raise self._exhausted_error(self.maximum) from self._refusal
 
     async def observe_usage(
         self,
@@ -289,18 +289,20 @@ class Hold:
         if not self._is_open:
             raise InvalidArgument("The hold is already closed.")
         counted = parse_usage(usage) if isinstance(usage, str) else usage
-        self._reading = _Reading(counted, tier, region)  # charged even if this is cancelled below
+        self._reading = _UnpricedUsage(
+            counted, tier, region
+        )  # charged even if this is cancelled below
         self._source = source
-        self._owe()
+        self._ensure_capture()
         try:
             bill = await self._price(self._tariff)
         except ConnectionFailed as error:  # the card is fetched again when the hold closes
             self._refusal = error
             return
         await self._reserve_for(bill.amount)
-        if not self._take(bill, self._tariff):
+        if not self._store_priced(bill, self._tariff):
             self._is_cut = True
-            raise self._exhausted(self._observed) from self._refusal
+            raise self._exhausted_error(self._observed) from self._refusal
 
     async def _price(self, tariff: HoldPricing) -> _Bill:
         """Prices the latest observed usage and, if the hold covers the cost, stores it for
@@ -312,7 +314,7 @@ class Hold:
                 "Cannot price the hold: no usage has been reported with observe()."
             )
         reader = self._payee or self._payer
-        card = await CardReader(self._connection).card_of(
+        card = await CardReader(self._connection).card_for_model(
             tariff.card, tariff.model, reader, None, quote=tariff.quote
         )
         self._reading = None
@@ -327,10 +329,10 @@ class Hold:
             error.code = Code.PRICE_NOT_AGREED.name
             raise error
         bill = _Bill(served, card.price(tariff.model, served, tariff.since_ns))
-        self._take(bill, tariff)
+        self._store_priced(bill, tariff)
         return bill
 
-    def _take(self, bill: _Bill, tariff: HoldPricing) -> bool:
+    def _store_priced(self, bill: _Bill, tariff: HoldPricing) -> bool:
         """Stores the priced usage for a later capture, or returns False if the hold cannot cover
         the cost.
         """
@@ -340,9 +342,9 @@ class Hold:
         self._observed = min(bill.amount, self.maximum) if self._is_capped else bill.amount
         return True
 
-    def _exhausted(self, pinned: int) -> HoldExhausted:
+    def _exhausted_error(self, pinned: int) -> HoldExhausted:
         own = self._connection
-        return HoldExhausted(pinned, in_unit(pinned, self._record, own.ids, own.kept_cards))
+        return HoldExhausted(pinned, format_amount(pinned, self._record, own.ids, own.kept_cards))
 
     @property
     def _is_capped(self) -> bool:
@@ -360,18 +362,18 @@ class Hold:
         except (FundsRefused, ConnectionFailed, OutcomeUnknown, Refused) as error:
             self._refusal = error
 
-    def _owe(self) -> None:
+    def _ensure_capture(self) -> None:
         """Ensures that observed usage is captured even if the hold's `with` statement never
         exits.
         """
         if self._payee is not None:
-            self._connection.finisher.owes(self)
-            self._upkeep.note_use()
+            self._connection.finisher.track_hold(self)
+            self._upkeep.record_use()
 
     def keep_open(self) -> None:
         """Starts renewing the hold automatically, if this process is the payer."""
         if self._ask_payer is None and self._record.destination is None:
-            self._connection.finisher.owes(self)
+            self._connection.finisher.track_hold(self)
             self._upkeep.keep()
 
     def left_s(self) -> float:
@@ -395,7 +397,7 @@ class Hold:
             await self.extend(additional, expires_in_s=expires_in_s)
         else:
             await self._ask_payer(self.id, additional)
-            reader = self._payee_or(None)
+            reader = self._signer_or_payee(None)
             row, _ = await CardReader(self._connection).hold_with_terms(self.id, reader, None)
             self.maximum, self.expires_at_ns = int(row.maximum), row.expires_at_ns
 
@@ -448,7 +450,7 @@ class Hold:
             source: The party that counted the usage.
             signer: The payee's signer. Defaults to the `payee` passed to `reserve`.
         """
-        payee = self._payee_or(signer)
+        payee = self._signer_or_payee(signer)
         async with self._turn:
             self._source = source
             return await self._capture(amount, usage, payee, final=final)
@@ -462,13 +464,13 @@ class Hold:
         self._captured = min(amount, self.maximum) if self._is_capped else amount
         self._capture_receipt = receipt
         if final:
-            self._ended()
+            self._on_closed()
         return receipt
 
     async def release(self, *, signer: Signer | None = None) -> Receipt:
         """Closes the hold and returns the uncaptured funds to the payer."""
-        receipt = await self._holds.release(self.id, signer=self._payee_or(signer))
-        self._ended()
+        receipt = await self._holds.release(self.id, signer=self._signer_or_payee(signer))
+        self._on_closed()
         return receipt
 
     async def end(self, *, is_complete: bool = True) -> Receipt | None:
@@ -499,7 +501,7 @@ class Hold:
                 if not await self._charge(final=True):
                     await self.release()
             except HoldExpired:
-                self._ended()  # expiry released the rest, which is fine unless usage was lost
+                self._on_closed()  # expiry released the rest, which is fine unless usage was lost
                 if self._observed > self._captured:
                     raise
             return self._capture_receipt
@@ -511,20 +513,22 @@ class Hold:
         bill = self._bill
         if bill is not None and bill != self._billed:
             if final or bill.amount:
-                await self._capture(bill.amount, bill.usage, self._payee_or(None), final=final)
+                await self._capture(
+                    bill.amount, bill.usage, self._signer_or_payee(None), final=final
+                )
                 self._billed = bill
             return True
         if bill is None and self._observed > self._captured:
-            await self._capture(self._observed, None, self._payee_or(None), final=final)
+            await self._capture(self._observed, None, self._signer_or_payee(None), final=final)
             return True
         return False
 
-    def _ended(self) -> None:
+    def _on_closed(self) -> None:
         self._is_open = False
         self._connection.finisher.charged(self)
         self._upkeep.stop()
 
-    def _payee_or(self, signer: Signer | None) -> Signer:
+    def _signer_or_payee(self, signer: Signer | None) -> Signer:
         chosen = signer or self._payee
         if chosen is None:
             raise InvalidArgument(
@@ -576,11 +580,11 @@ class Reservation:
             error.add_note(f"Failed to capture hold {self._hold.id.hex()}: {problem}")
             # notes on CancelledError or GeneratorExit are never shown
             if not isinstance(error, Exception):
-                report(what, problem)
+                log_failure(what, problem)
 
     async def _open(self) -> Hold:
         if self._hold is None:
-            opening = self._finisher.begin(self._opened())
+            opening = self._finisher.spawn(self._opened())
             try:
                 self._hold = await asyncio.shield(opening)
             except asyncio.CancelledError:

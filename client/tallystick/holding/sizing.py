@@ -71,11 +71,11 @@ class PastCaptures:
         if window < 1:
             raise InvalidArgument("window must be at least 1.")
         self._window = window
-        self._past: OrderedDict[tuple[AccountId, str], _Past] = OrderedDict()
+        self._past: OrderedDict[tuple[AccountId, str], _SlidingWindow] = OrderedDict()
 
     def add(self, payee: AccountId, label: str, amount: int) -> None:
         """Records a captured amount, dropping the oldest one if the history is full."""
-        past = self._past.setdefault((payee, label), _Past())
+        past = self._past.setdefault((payee, label), _SlidingWindow())
         self._past.move_to_end((payee, label))
         past.add(amount, self._window)
         if len(self._past) > MAX_LABELS:
@@ -98,7 +98,7 @@ class PastCaptures:
         return past.ordered[max(rank, 1) - 1]
 
 
-class _Past:
+class _SlidingWindow:
     """A sliding window of amounts, kept in both insertion and sorted order."""
 
     __slots__ = ("by_age", "ordered")

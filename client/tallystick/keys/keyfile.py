@@ -114,15 +114,15 @@ class KeyFile:
             if name not in _FIELDS:
                 reason = f"is unknown{did_you_mean(name, _FIELDS)}"
                 raise ConfigurationError(f"{where}: {toml_error(text, [name], reason)}.")
-        key = SigningKey(_hex(fields, "seed", limits.SEED_BYTES, where))
-        if _hex(fields, "public_key", limits.KEY_BYTES, where) != key.public_key:
+        key = SigningKey(_read_hex_field(fields, "seed", limits.SEED_BYTES, where))
+        if _read_hex_field(fields, "public_key", limits.KEY_BYTES, where) != key.public_key:
             raise ConfigurationError(
                 f"In {where}, public_key does not match seed.",
                 advice="The file is corrupt. Restore it from a backup.",
             )
         principal = None
         if "principal" in fields:
-            principal = PrincipalId(_hex(fields, "principal", limits.ID_BYTES, where))
+            principal = PrincipalId(_read_hex_field(fields, "principal", limits.ID_BYTES, where))
         name = fields.get("name", "")
         return cls(key, principal, name if isinstance(name, str) else "")
 
@@ -237,7 +237,7 @@ def _check_permissions(path: Path, status: os.stat_result) -> None:
     )
 
 
-def _hex(fields: dict[str, object], name: str, length: int, where: str) -> bytes:
+def _read_hex_field(fields: dict[str, object], name: str, length: int, where: str) -> bytes:
     value = fields.get(name)
     try:
         raw = bytes.fromhex(value) if isinstance(value, str) else b""

@@ -94,15 +94,15 @@ def read_usage(usage: Json, *, excludes_cache: bool = False) -> Report:
     """Parses a `usage` object. Set `excludes_cache` for Anthropic's format, whose input count
     excludes cached tokens.
     """
-    prompt, output = _first(usage, _PROMPT), _first(usage, _OUTPUT)
+    prompt, output = _first_nonzero(usage, _PROMPT), _first_nonzero(usage, _OUTPUT)
     total = _count(usage.get("total_tokens"))
     if total is not None and (prompt is None or not (prompt or output)):
         prompt = _count(total - (output or 0))
     prompt_details = _details(usage, _PROMPT_DETAILS)
     output_details = _details(usage, _OUTPUT_DETAILS)
-    cached = _largest(prompt_details, usage, _CACHED)
-    written = _largest(prompt_details, usage, _WRITTEN)
-    reasoning = _largest(output_details, usage, _REASONING)
+    cached = _largest_count(prompt_details, usage, _CACHED)
+    written = _largest_count(prompt_details, usage, _WRITTEN)
+    reasoning = _largest_count(output_details, usage, _REASONING)
     anthropic_cached = _count(usage.get("cache_read_input_tokens")) or 0
     surplus = 0
     if prompt is not None:
@@ -143,28 +143,28 @@ def _split_prompt(total: int, cached: int, written: int, usage: Json, details: J
     cached tokens take priority.
     """
     counts = {Meter.INPUT: total}
-    _move(counts, Meter.INPUT, Meter.CACHE_READ, cached)
+    _move_tokens(counts, Meter.INPUT, Meter.CACHE_READ, cached)
     if written:
-        _move(counts, Meter.INPUT, Meter.CACHE_WRITE, written)
+        _move_tokens(counts, Meter.INPUT, Meter.CACHE_WRITE, written)
         lifetimes = _details(details, _LIFETIMES) or _details(usage, _LIFETIMES)
         for name, meter in _WRITE_METERS.items():
-            _move(counts, Meter.CACHE_WRITE, meter, lifetimes.get(name))
+            _move_tokens(counts, Meter.CACHE_WRITE, meter, lifetimes.get(name))
     media = _details(details, ("multimodal_tokens",))
     for name, meter in _PROMPT_METERS.items() if details else ():
         count = details.get(name) or media.get(name.removesuffix("_tokens"))
-        _move(counts, Meter.INPUT, meter, count)
+        _move_tokens(counts, Meter.INPUT, meter, count)
     return counts
 
 
 def _split_output(total: int, reasoning: int, details: Json) -> Counts:
     counts = {Meter.OUTPUT: total}
-    _move(counts, Meter.OUTPUT, Meter.REASONING, reasoning)
+    _move_tokens(counts, Meter.OUTPUT, Meter.REASONING, reasoning)
     for name, meter in _OUTPUT_METERS.items() if details else ():
-        _move(counts, Meter.OUTPUT, meter, details.get(name))
+        _move_tokens(counts, Meter.OUTPUT, meter, details.get(name))
     return counts
 
 
-def _move(counts: Counts, source: Meter, target: Meter, value: object) -> None:
+def _move_tokens(counts: Counts, source: Meter, target: Meter, value: object) -> None:
     """Moves up to `value` tokens from a general meter to a more specific one."""
     if value and (count := min(_count(value) or 0, counts.get(source, 0))):
         counts[source] -= count
@@ -177,7 +177,7 @@ def _count(value: object) -> int | None:
     return value if type(value) is int and value >= 0 else None
 
 
-def _first(usage: Json, names: tuple[str, ...]) -> int | None:
+def _first_nonzero(usage: Json, names: tuple[str, ...]) -> int | None:
     """Returns the first non-zero count among the alternative fields `names`, or 0 if those present
     are all zero. Proxies may fill in several of them.
     """
@@ -190,7 +190,7 @@ def _first(usage: Json, names: tuple[str, ...]) -> int | None:
     return found
 
 
-def _largest(details: Json, usage: Json, names: tuple[str, ...]) -> int:
+def _largest_count(details: Json, usage: Json, names: tuple[str, ...]) -> int:
     largest = 0
     for fields in (details, usage):
         for name in names:

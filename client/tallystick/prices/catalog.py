@@ -74,7 +74,7 @@ class PriceCatalog:
         for card in self.cards:
             fits = card.provider == provider and card.unit == unit
             if fits and card.effective_from_ns <= at_ns:
-                best = card if best is None else max(best, card, key=_date)
+                best = card if best is None else max(best, card, key=_effective_date)
         if best is None:
             raise UnknownModel(f"{provider} has no rate card in {unit} at the requested time.")
         return best
@@ -87,12 +87,16 @@ class PriceCatalog:
     def later(self, card: Card, models: Collection[str]) -> tuple[Card, ...]:
         """Returns the rate cards that follow `card` and change the prices of `models`."""
         found = []
-        said = _said(card, models)
+        said = _lines_for_models(card, models)
         for each in self.cards:  # each provider's cards are sorted by date
             is_next = (each.provider, each.unit) == (card.provider, card.unit)
-            if is_next and _date(each) > _date(card) and _said(each, models) != said:
+            if (
+                is_next
+                and _effective_date(each) > _effective_date(card)
+                and _lines_for_models(each, models) != said
+            ):
                 found.append(each)
-                said = _said(each, models)
+                said = _lines_for_models(each, models)
         return tuple(found)
 
     def find(self, provider: str, model: str) -> Found:
@@ -101,7 +105,7 @@ class PriceCatalog:
         Raises:
             UnknownModel: The model is not found.
         """
-        for place in self._places(provider):
+        for place in self._provider_candidates(provider):
             rules = self.rules.get(place)
             name = rules.find(model) if rules is not None else model
             known = any(card.provider == place and name in card.models for card in self.cards)
@@ -178,17 +182,17 @@ class PriceCatalog:
             if item.reason in {Reason.OUTLIER_HIGH, Reason.OUTLIER_LOW}
         ]
 
-    def _places(self, provider: str) -> Iterator[str]:
+    def _provider_candidates(self, provider: str) -> Iterator[str]:
         yield provider
         if provider in self.rules:
             yield from self.rules[provider].fallbacks
 
 
-def _date(card: Card) -> int:
+def _effective_date(card: Card) -> int:
     return card.effective_from_ns
 
 
-def _said(card: Card, models: Collection[str]) -> frozenset[PriceLine]:
+def _lines_for_models(card: Card, models: Collection[str]) -> frozenset[PriceLine]:
     return frozenset(line for line in card.lines if line.model in models)
 
 

@@ -60,7 +60,7 @@ def open_book(
             packed = file.read(MAX_BOOK_BYTES + 1)
     except OSError as error:
         raise BookUnreadable(f"Failed to read {path}: {error.strerror}.") from error
-    return import_book(_unpacked(packed), policy, seller)
+    return import_book(_decompress(packed), policy, seller)
 
 
 def import_book(
@@ -91,7 +91,7 @@ def import_book(
     return import_genai(content, policy) if is_list else import_litellm(content, policy)
 
 
-def _unpacked(content: bytes) -> bytes:
+def _decompress(content: bytes) -> bytes:
     if content.startswith(_GZIP):
         try:
             with gzip.GzipFile(fileobj=io.BytesIO(content)) as stream:

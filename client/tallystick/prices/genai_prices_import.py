@@ -112,8 +112,8 @@ def import_genai(data: bytes, policy: ImportPolicy | None = None) -> PriceCatalo
     rules: dict[str, ModelRules] = {}
     gaps: dict[str, set[tuple[str, Meter, str]]] = {}
     for provider in raw:
-        name, models = _provider(provider)
-        found = _Provider(name, reader, provider)
+        name, models = _parse_provider(provider)
+        found = _ProviderImporter(name, reader, provider)
         for model in models:
             report.entries += 1
             found.model(model)
@@ -130,7 +130,7 @@ def import_genai(data: bytes, policy: ImportPolicy | None = None) -> PriceCatalo
     return PriceCatalog(NAME, cards, report, rules)
 
 
-class _Provider:
+class _ProviderImporter:
     """Collects one provider's models and converts them to price lines."""
 
     def __init__(self, name: str, reader: Reader, stated: Json) -> None:
@@ -175,7 +175,7 @@ class _Provider:
         made: dict[tuple[str, str, int], list[PriceLine]] = {}
         for from_ns in sorted(starts | {0}):
             for model, alternatives in self._models.items():
-                drafts = list(self._drafts(f"{self._name} {model}", alternatives, from_ns))
+                drafts = list(self._draft_prices(f"{self._name} {model}", alternatives, from_ns))
                 talks = len({d.meter for d in drafts} & {Meter.INPUT, Meter.OUTPUT}) == 2
                 entry = f"{self._name} {model}"
                 for unit, lines in self._reader.lines_of(entry, model, drafts, talks=talks).items():
@@ -184,7 +184,9 @@ class _Provider:
                 made.setdefault((self._name, "USD", from_ns), [])
         return made
 
-    def _drafts(self, entry: str, alternatives: list[Alternative], at_ns: int) -> Iterator[Draft]:
+    def _draft_prices(
+        self, entry: str, alternatives: list[Alternative], at_ns: int
+    ) -> Iterator[Draft]:
         """Yields a model's prices in effect at `at_ns`. If several sets of prices apply, the later
         set wins.
         """
@@ -207,7 +209,7 @@ class _Provider:
                 self._reader.refuse(Reason.NO_METER, entry, what, value)
                 continue
             meter, power = _UNITS[what]
-            steps = self._steps(entry, what, value)
+            steps = self._price_tiers(entry, what, value)
             if not steps:
                 yield Draft(what, str(value), meter, None)
             for above, literal in steps:
@@ -215,7 +217,7 @@ class _Provider:
                 price = self._reader.price(entry, label, literal, power)
                 yield Draft(label, str(literal), meter, price, above=above)
 
-    def _steps(self, entry: str, what: str, value: Json) -> list[tuple[int, Json]]:
+    def _price_tiers(self, entry: str, what: str, value: Json) -> list[tuple[int, Json]]:
         """Returns a tiered price as (threshold, price) pairs, or [] if it is malformed."""
         if not isinstance(value, Mapping):
             return [(0, value)]
@@ -248,7 +250,7 @@ class _Provider:
                     report.exact_token_prices += number.scaled(_PER_MILLION) is not None
 
 
-def _provider(value: Json) -> tuple[str, list[Json]]:
+def _parse_provider(value: Json) -> tuple[str, list[Json]]:
     name = value.get("id") if isinstance(value, Mapping) else None
     models = value.get("models") if isinstance(value, Mapping) else None
     if not isinstance(name, str) or not is_name(name) or not isinstance(models, list):
@@ -283,7 +285,7 @@ def _alternatives(value: Json) -> Iterator[Alternative]:
         elif constraint.keys() == {"start_date"}:
             yield Alternative(prices, from_ns=_date_ns(constraint["start_date"]))
         elif constraint.keys() == {"start_time", "end_time"}:
-            hours = _hours(constraint["start_time"], constraint["end_time"])
+            hours = _parse_time_range(constraint["start_time"], constraint["end_time"])
             yield Alternative(prices, week=hours)
         else:
             raise ConditionUnreadable(Reason.WINDOW_SHAPE)
@@ -299,11 +301,11 @@ def _date_ns(value: Json) -> int:
     return days * MINUTES_PER_DAY * NS_PER_MINUTE
 
 
-def _hours(start: Json, end: Json) -> WeekSet:
+def _parse_time_range(start: Json, end: Json) -> WeekSet:
     """Converts a daily time range, excluding its end, to the set of minutes of the week that it
     covers.
     """
-    first, last = _minute(start), _minute(end)
+    first, last = _parse_minute(start), _parse_minute(end)
     if first == last:
         return WeekSet()  # equal start and end mean an empty range, as in genai-prices itself
     length = (last - first) % MINUTES_PER_DAY
@@ -311,7 +313,7 @@ def _hours(start: Json, end: Json) -> WeekSet:
     return WeekSet.of((begin, begin + length) for begin in days)
 
 
-def _minute(value: Json) -> int:
+def _parse_minute(value: Json) -> int:
     """Parses an ISO time as minutes after midnight UTC. The default offset is UTC."""
     try:
         parsed = time.fromisoformat(value if isinstance(value, str) else "")

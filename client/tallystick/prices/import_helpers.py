@@ -151,16 +151,16 @@ class Reader:
         self._gaps |= {(model, each.meter, each.tier) for each in lost if each.slot not in there}
         made: dict[str, list[PriceLine]] = {}
         for draft in self._without_incomplete_bands(entry, kept, lost):
-            made.setdefault(draft.unit, []).extend(_lines(model, draft))
+            made.setdefault(draft.unit, []).extend(_to_price_lines(model, draft))
         if self.policy.same_as_parents:
             own = {draft.slot[:3] for draft in read}
             for unit, lines in made.items():
-                lines.extend(self._parents(entry, model, unit, lines, own))
+                lines.extend(self._parent_aliases(entry, model, unit, lines, own))
         for lines in made.values():
-            lines.extend(self._gaps_in(entry, lines))
+            lines.extend(self._gap_placeholders(entry, lines))
         return {unit: lines for unit, lines in made.items() if lines}
 
-    def _gaps_in(self, entry: str, lines: list[PriceLine]) -> list[PriceLine]:
+    def _gap_placeholders(self, entry: str, lines: list[PriceLine]) -> list[PriceLine]:
         """Returns placeholder price lines for the long-context input ranges in which a token meter
         has no price.
         """
@@ -257,7 +257,7 @@ class Reader:
             detail = f"{made.literal} < {given.literal}"
             self.report.note(Action.FLAGGED, Reason.OUTPUT_BELOW_INPUT, entry, made.what, detail)
 
-    def _parents(
+    def _parent_aliases(
         self,
         entry: str,
         model: str,
@@ -317,7 +317,7 @@ def nearest_priced(meter: Meter, priced: frozenset[Meter]) -> Meter | None:
     return None
 
 
-def _lines(model: str, draft: Draft) -> Iterator[PriceLine]:
+def _to_price_lines(model: str, draft: Draft) -> Iterator[PriceLine]:
     price = draft.price or 0
     flags = LineFlag.ANY if price else LineFlag.ANY | LineFlag.FREE
     windows = (ALWAYS,) if draft.week == WHOLE_WEEK else draft.week.windows()

@@ -68,7 +68,7 @@ class Exact:
         if surplus <= 0:
             return self
         divisor = power_of_ten(surplus)
-        return _normal((2 * self.digits + divisor) // (2 * divisor), self.exponent + surplus)
+        return _normalize((2 * self.digits + divisor) // (2 * divisor), self.exponent + surplus)
 
 
 class Repair(Enum):
@@ -90,7 +90,7 @@ def parse_number(value: Json) -> Exact | None:
     if abs(exponent) > MAX_EXPONENT:
         return None
     digits = int(whole + fraction)
-    return _normal(-digits if sign else digits, exponent - len(fraction))
+    return _normalize(-digits if sign else digits, exponent - len(fraction))
 
 
 def repair(number: Exact, power: int) -> tuple[int, Repair]:
@@ -119,7 +119,7 @@ def power_of_ten(exponent: int) -> int:
     return int("1" + "0" * exponent)
 
 
-def _normal(digits: int, exponent: int) -> Exact:
+def _normalize(digits: int, exponent: int) -> Exact:
     if not digits:
         return Exact(0, 0)
     while digits % 10 == 0:

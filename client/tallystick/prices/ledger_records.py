@@ -80,7 +80,7 @@ class LedgerCard:
             raise Unpriced("ledger", served.model, str(usage), reason)
         counted = served_usage(usage, served, names)
         circumstances = pricing.Served(
-            _name(names.models, served.model), counted.tier, counted.region, served.at_ns
+            _name_id(names.models, served.model), counted.tier, counted.region, served.at_ns
         )
         try:
             return pricing.price(self.lines, self.length_meters, dict(counted.lines), circumstances)
@@ -187,10 +187,10 @@ def ledger_card(
     for model in chosen:
         lines += [line for line in card.documented_parts(model) if line.meter in names.meters]
     counted = {line.meter for line in lines if line.meter.group is Group.INPUT_TOKENS}
-    made = tuple(_line(line, names, exponent) for line in lines)
+    made = tuple(_to_price_record(line, names, exponent) for line in lines)
     for model in chosen:
         _check_step(card, model, exponent)
-    return LedgerCard(made, tuple(sorted(_name(names.meters, meter) for meter in counted)))
+    return LedgerCard(made, tuple(sorted(_name_id(names.meters, meter) for meter in counted)))
 
 
 def _check_step(card: Card, model: str, exponent: int) -> None:
@@ -228,14 +228,14 @@ def served_usage(usage: Usage, served: Served, names: Names) -> ServedUsage:
     Raises:
         InvalidArgument: A used meter is not registered.
     """
-    lines = sorted((_name(names.meters, meter), count) for meter, count in usage)
+    lines = sorted((_name_id(names.meters, meter), count) for meter, count in usage)
     any_tier = NameId(NO_ID)
     tier = names.tiers.get(served.tier, any_tier)
     region = names.regions.get(served.region, any_tier)
     return ServedUsage(tier, region, tuple(lines))
 
 
-def _line(line: PriceLine, names: Names, exponent: int) -> Price:
+def _to_price_record(line: PriceLine, names: Names, exponent: int) -> Price:
     if line.model == ANY:
         raise InvalidArgument(
             "A rate card on the ledger cannot have a price line for a wildcard model.",
@@ -247,15 +247,15 @@ def _line(line: PriceLine, names: Names, exponent: int) -> Price:
             "rate cards on the ledger do not support minimum quantities.",
             advice="Omit the model, or publish a price that also covers short requests.",
         )
-    same_as = NameId(NO_ID) if line.same_as is None else _name(names.meters, line.same_as)
+    same_as = NameId(NO_ID) if line.same_as is None else _name_id(names.meters, line.same_as)
     any_name = NameId(NO_ID)
     return Price(
         _NO_CARD,
-        _name(names.models, line.model),
-        _name(names.meters, line.meter),
-        _scaled(line.price, exponent),
-        any_name if line.tier == ANY else _name(names.tiers, line.tier),
-        any_name if line.region == ANY else _name(names.regions, line.region),
+        _name_id(names.models, line.model),
+        _name_id(names.meters, line.meter),
+        _scale_price(line.price, exponent),
+        any_name if line.tier == ANY else _name_id(names.tiers, line.tier),
+        any_name if line.region == ANY else _name_id(names.regions, line.region),
         line.above,
         pricing.Window(line.window.start_minute, line.window.end_minute, line.window.weekdays),
         bool(line.flags & LineFlag.FREE),
@@ -263,7 +263,7 @@ def _line(line: PriceLine, names: Names, exponent: int) -> Price:
     )
 
 
-def _scaled(price: int, exponent: int) -> int:
+def _scale_price(price: int, exponent: int) -> int:
     if exponent >= BOOK_EXPONENT:
         return price * power_of_ten(exponent - BOOK_EXPONENT)
     scaled, rest = divmod(price, power_of_ten(BOOK_EXPONENT - exponent))
@@ -274,7 +274,7 @@ def _scaled(price: int, exponent: int) -> int:
     return scaled
 
 
-def _name(names: Mapping[_Key, NameId], key: _Key) -> NameId:
+def _name_id(names: Mapping[_Key, NameId], key: _Key) -> NameId:
     found = names.get(key)
     if found is None:
         label = key.label if isinstance(key, Meter) else key

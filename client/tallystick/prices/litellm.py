@@ -76,7 +76,7 @@ def import_litellm(data: bytes, policy: ImportPolicy | None = None) -> PriceCata
         _count_token_prices(report, entry)
         for (provider, unit), made in importer.entry(name, entry).items():
             lines.setdefault((provider, unit, 0), []).extend(made)
-        gaps.setdefault(_provider_of(entry), set()).update(importer.reader.take_gaps())
+        gaps.setdefault(_provider_name(entry), set()).update(importer.reader.take_gaps())
     if policy is None or not policy.as_written:
         apply_changes(lines, report)
     cards = cards_of(lines, gaps)
@@ -114,7 +114,7 @@ class _Importer:
         if name in _NOT_MODELS:
             self._report.note(Action.SKIPPED, Reason.NOT_A_MODEL, name)
             return {}
-        provider = _provider_of(entry)
+        provider = _provider_name(entry)
         if not isinstance(entry, Mapping) or not provider:
             self.reader.refuse(Reason.NOT_A_MODEL, name)
             return {}
@@ -124,11 +124,11 @@ class _Importer:
         if self.reader.refuses_currency(name, entry):
             return {}
         before = len(self._report.items)
-        drafts = self._once(name, self._drafts(name, entry))
+        drafts = self._deduplicate(name, self._draft_prices(name, entry))
         if not drafts and len(self._report.items) == before:
             self.reader.refuse(Reason.NO_PRICE, name)
         talks = entry.get("mode") in _TALKING
-        drafts += self._multiplied(name, entry, drafts)
+        drafts += self._multiplier_prices(name, entry, drafts)
         drafts = [
             replace(each, at_least=_LEAST[provider, each.meter])
             if (provider, each.meter) in _LEAST
@@ -141,26 +141,26 @@ class _Importer:
                 lines += [replace(line, model=ANY) for line in lines]
         return {(provider, unit): lines for unit, lines in made.items()}
 
-    def _drafts(self, name: str, entry: Entry) -> Iterator[Draft]:
+    def _draft_prices(self, name: str, entry: Entry) -> Iterator[Draft]:
         mode = entry.get("mode")
         mode = mode if isinstance(mode, str) else ""
         off_peak = list(self._off_peak(name, entry, mode))
         discounted = {(*draft.slot, draft.above): draft.week for draft in off_peak}
         for what, value in entry.items():
-            for draft in self._field(name, what, value, mode):
+            for draft in self._import_field(name, what, value, mode):
                 taken = discounted.get((*draft.slot, draft.above))
                 yield draft if taken is None else replace(draft, week=WHOLE_WEEK - taken)
         yield from off_peak
 
-    def _field(self, name: str, what: str, value: Json, mode: str) -> Iterator[Draft]:
+    def _import_field(self, name: str, what: str, value: Json, mode: str) -> Iterator[Draft]:
         if what == "tiered_pricing":
-            yield from self._ranges(name, value, mode)
+            yield from self._tiered_prices(name, value, mode)
         elif what == "search_context_cost_per_query":
             yield from self._web_search(name, what, value)
         elif is_price(what) and not _REGIONAL.fullmatch(what):
-            yield from self._price(name, what, value, mode)
+            yield from self._import_price(name, what, value, mode)
 
-    def _price(
+    def _import_price(
         self, name: str, what: str, value: Json, mode: str, above: int = 0
     ) -> Iterator[Draft]:
         field = classify(what, mode)
@@ -170,22 +170,22 @@ class _Importer:
         price = self.reader.price(name, what, value, PER_PIECE)
         yield _draft(what, value, field, price, above or field.above)
 
-    def _ranges(self, name: str, value: Json, mode: str) -> Iterator[Draft]:
+    def _tiered_prices(self, name: str, value: Json, mode: str) -> Iterator[Draft]:
         """Yields the prices in `tiered_pricing`, whose ranges must be contiguous from 0."""
         ranges = value if isinstance(value, list) else []
         at = 0
         drafts: list[Draft] = []
         for each in ranges:
             bounds = each.get("range") if isinstance(each, Mapping) else None
-            start, end = _bounds(bounds)
+            start, end = _parse_range(bounds)
             if not isinstance(each, Mapping) or start != at or end <= start:
                 reason = Reason.VARIANT if _has_other_range(each) else Reason.RANGE_SHAPE
                 self.reader.refuse(reason, name, "tiered_pricing", value)
-                yield from _unread(ranges, mode)
+                yield from _placeholder_prices(ranges, mode)
                 return
             for what, price in each.items():
                 if what != "range":
-                    drafts += self._price(name, what, price, mode, above=start)
+                    drafts += self._import_price(name, what, price, mode, above=start)
             at = end
         if drafts:
             what = "tiered_pricing"
@@ -201,7 +201,7 @@ class _Importer:
         price = self.reader.price(name, what, literal, PER_PIECE)
         yield _draft(what, literal, Field(Meter.WEB_SEARCH), price, 0)
 
-    def _multiplied(self, name: str, entry: Entry, drafts: list[Draft]) -> list[Draft]:
+    def _multiplier_prices(self, name: str, entry: Entry, drafts: list[Draft]) -> list[Draft]:
         """Returns the prices for the fast service tier and for regions, derived from a catalog
         entry's multipliers.
         """
@@ -211,7 +211,7 @@ class _Importer:
         if "fast" in factors:
             usual = [draft for draft in drafts if draft.tier == STANDARD]
             what = "provider_specific_entry.fast"
-            made += self._times(name, what, factors["fast"], usual, tier="fast")
+            made += self._multiply_prices(name, what, factors["fast"], usual, tier="fast")
         for region in ("us", "eu"):
             everywhere = [*drafts, *(draft for draft in made if draft.region == ANY)]
             for what, factor in (
@@ -219,10 +219,10 @@ class _Importer:
                 (uplift := f"regional_processing_uplift_multiplier_{region}", entry.get(uplift)),
             ):
                 if factor is not None:
-                    made += self._times(name, what, factor, everywhere, region=region)
+                    made += self._multiply_prices(name, what, factor, everywhere, region=region)
         return made
 
-    def _times(
+    def _multiply_prices(
         self,
         name: str,
         what: str,
@@ -257,18 +257,18 @@ class _Importer:
         block = entry.get("off_peak_pricing")
         if block is None:
             return
-        week = _week_of(block) if isinstance(block, Mapping) else None
+        week = _off_peak_minutes(block) if isinstance(block, Mapping) else None
         if not isinstance(block, Mapping) or not week:
             self.reader.refuse(Reason.WINDOW_SHAPE, name, "off_peak_pricing", block)
-            for draft in _unread([block], mode):
+            for draft in _placeholder_prices([block], mode):
                 yield replace(draft, above=0)
             return
         for what, value in block.items():
             if is_price(what):
-                for draft in self._price(name, what, value, mode):
+                for draft in self._import_price(name, what, value, mode):
                     yield replace(draft, what=f"off_peak_pricing.{what}", week=week)
 
-    def _once(self, name: str, drafts: Iterator[Draft]) -> list[Draft]:
+    def _deduplicate(self, name: str, drafts: Iterator[Draft]) -> list[Draft]:
         """Removes duplicate prices and rejects conflicting ones."""
         found: dict[tuple[object, ...], list[Draft]] = {}
         for draft in drafts:
@@ -288,7 +288,7 @@ class _Importer:
         return kept
 
 
-def _provider_of(entry: Json) -> str:
+def _provider_name(entry: Json) -> str:
     provider = entry.get("litellm_provider") if isinstance(entry, Mapping) else None
     return provider if isinstance(provider, str) else ""
 
@@ -297,7 +297,7 @@ def _draft(what: str, value: Json, field: Field, price: int | None, above: int) 
     return Draft(what, str(value), field.meter, price, field.unit, field.tier, above)
 
 
-def _unread(blocks: list[Json], mode: str) -> Iterator[Draft]:
+def _placeholder_prices(blocks: list[Json], mode: str) -> Iterator[Draft]:
     """Yields placeholder prices for a malformed group of price fields, so that the matching base
     prices are rejected too.
     """
@@ -308,7 +308,7 @@ def _unread(blocks: list[Json], mode: str) -> Iterator[Draft]:
                 yield _draft(what, value, field, None, MAX_U64)
 
 
-def _bounds(value: Json) -> tuple[int, int]:
+def _parse_range(value: Json) -> tuple[int, int]:
     """Parses a two-element range, or returns (-1, -1) if it is malformed."""
     if isinstance(value, list) and len(value) == 2:
         numbers = [parse_number(each) for each in value]
@@ -322,7 +322,7 @@ def _has_other_range(each: Json) -> bool:
     return isinstance(each, Mapping) and any(key.endswith("_range") for key in each)
 
 
-def _week_of(block: Mapping[str, Json]) -> WeekSet | None:
+def _off_peak_minutes(block: Mapping[str, Json]) -> WeekSet | None:
     """Returns the off-peak minutes of the week, or None if they are malformed."""
     zone = block.get("weekday_timezone", "UTC")
     rules = block.get("windows")
@@ -334,21 +334,21 @@ def _week_of(block: Mapping[str, Json]) -> WeekSet | None:
     for rule in rules:
         if not isinstance(rule, Mapping):
             return None
-        hours = _hours(rule.get("hours_utc"))
-        days = _days(rule.get("weekdays", block.get("weekdays")))
+        hours = _parse_time_ranges(rule.get("hours_utc"))
+        days = _parse_weekdays(rule.get("weekdays", block.get("weekdays")))
         if hours is None or days is None:
             return None
-        week |= hours & _shifted(days, -_FIXED_ZONES[zone])
+        week |= hours & _shift_week(days, -_FIXED_ZONES[zone])
     return week
 
 
-def _hours(value: Json) -> WeekSet | None:
+def _parse_time_ranges(value: Json) -> WeekSet | None:
     """Parses daily `HH:MM-HH:MM` ranges, or returns None if they are malformed."""
     spans = value if isinstance(value, list) else [value]
     week = WeekSet()
     for span in spans:
         ends = span.split("-") if isinstance(span, str) else []
-        minutes = [_minute(each) for each in ends]
+        minutes = [_parse_minute(each) for each in ends]
         if len(minutes) != 2 or minutes[0] is None or minutes[1] is None:
             return None
         start, end = minutes[0], minutes[1]
@@ -360,7 +360,7 @@ def _hours(value: Json) -> WeekSet | None:
     return week
 
 
-def _days(value: Json) -> WeekSet | None:
+def _parse_weekdays(value: Json) -> WeekSet | None:
     """Parses ISO weekdays (1 to 7), defaulting to all. Returns None if malformed."""
     if value is None:
         return WHOLE_WEEK
@@ -372,12 +372,12 @@ def _days(value: Json) -> WeekSet | None:
     return WeekSet.of(((day - 1) * MINUTES_PER_DAY, day * MINUTES_PER_DAY) for day in days)
 
 
-def _shifted(week: WeekSet, minutes: int) -> WeekSet:
+def _shift_week(week: WeekSet, minutes: int) -> WeekSet:
     moved = (((start + minutes) % MINUTES_PER_WEEK, end - start) for start, end in week.intervals)
     return WeekSet.of((start, start + length) for start, length in moved)
 
 
-def _minute(text: str) -> int | None:
+def _parse_minute(text: str) -> int | None:
     hours, _, minutes = text.strip().partition(":")
     if not (hours.isdigit() and minutes.isdigit() and len(hours) == len(minutes) == 2):
         return None

@@ -91,10 +91,10 @@ class ModelRules:
         if len(name) > MAX_MODEL_CHARACTERS:
             return None
         lowered = name.lower()
-        found = self._first(lowered)
+        found = self._first_match(lowered)
         if found is None:
             dashed = _with_dashes(lowered)
-            found = self._first(dashed) if dashed != lowered else None
+            found = self._first_match(dashed) if dashed != lowered else None
         return found
 
     def names(self, name: str, model: str) -> bool:
@@ -106,7 +106,7 @@ class ModelRules:
         said = any(rule.names(name.lower()) for rule in rules)
         return said or bare_name(name) == bare_name(model)
 
-    def _first(self, name: str) -> str | None:
+    def _first_match(self, name: str) -> str | None:
         return next((model for rule, model in self.models if rule.matches(name)), None)
 
 

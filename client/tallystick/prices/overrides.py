@@ -54,11 +54,11 @@ class Change:
         return int(datetime.fromisoformat(self.date).replace(tzinfo=UTC).timestamp()) * NANO
 
 
-def _times(factor: Fraction, output: Fraction | None = None) -> Mapping[Group, Fraction]:
+def _multipliers(factor: Fraction, output: Fraction | None = None) -> Mapping[Group, Fraction]:
     return {Group.INPUT_TOKENS: factor, Group.OUTPUT_TOKENS: output or factor}
 
 
-def _google(*models: str) -> frozenset[tuple[str, str]]:
+def _google_model_names(*models: str) -> frozenset[tuple[str, str]]:
     """Returns the provider and model names under which catalogs list Gemini models."""
     names = {
         "google": "",
@@ -81,40 +81,42 @@ CHANGES: Final = (
             }
         ),
         {STANDARD: 3 * NANO},
-        _times(Fraction(2, 3)),
+        _multipliers(Fraction(2, 3)),
         "platform.claude.com/docs/en/about-claude/pricing: the rise of this day was cancelled",
     ),
     Change(
         "2026-09-01",
         frozenset({("aws", "regional.anthropic.claude-sonnet-5-v1:0")}),
         {STANDARD: 3_300_000_000},
-        _times(Fraction(2, 3)),
+        _multipliers(Fraction(2, 3)),
         "platform.claude.com/docs/en/about-claude/pricing: the rise of this day was cancelled",
     ),
     Change(
         "2026-11-22",
         frozenset({("databricks", "databricks/databricks-gpt-5-6-sol")}),
         {STANDARD: 4_000_010_000, "priority": 8_000_020_000},
-        _times(Fraction(5, 4), Fraction(3, 2)),
+        _multipliers(Fraction(5, 4), Fraction(3, 2)),
         "the entry's own notes in LiteLLM's book: promotional prices through November 21, 2026",
     ),
     Change(
         "2027-01-01",
-        _google("gemini-3.6-flash", "gemini-3.7-flash", "gemini-3.8-flash"),
+        _google_model_names("gemini-3.6-flash", "gemini-3.7-flash", "gemini-3.8-flash"),
         {
             STANDARD: _FLASH,
             "batch": _FLASH // 2,
             "flex": _FLASH // 2,
             "priority": _FLASH * 9 // 5,
         },
-        _times(Fraction(2)),
+        _multipliers(Fraction(2)),
         "ai.google.dev/gemini-api/docs/pricing: introductory prices through December 31, 2026",
     ),
     Change(
         "2027-01-01",
-        _google("gemini-robotics-er-2-preview", "gemini-robotics-er-2-streaming-preview"),
+        _google_model_names(
+            "gemini-robotics-er-2-preview", "gemini-robotics-er-2-streaming-preview"
+        ),
         {STANDARD: NANO, "batch": NANO // 2},
-        _times(Fraction(2)),
+        _multipliers(Fraction(2)),
         "ai.google.dev/gemini-api/docs/pricing: introductory prices through December 31, 2026",
     ),
 )
@@ -127,7 +129,7 @@ def apply_changes(lines: Lines, report: ImportReport) -> None:
     """
     for (provider, _, _), listed in lines.items():
         if provider in SAME_TIERS:
-            listed += list(_at_tier(listed, SAME_TIERS[provider], report))
+            listed += list(_copy_to_tier(listed, SAME_TIERS[provider], report))
     for change in CHANGES:
         for provider, unit in sorted({key[:2] for key in lines}):
             dates = sorted(key[2] for key in lines if key[:2] == (provider, unit))
@@ -135,20 +137,20 @@ def apply_changes(lines: Lines, report: ImportReport) -> None:
             if not before or not any(who == provider for who, _ in change.models):
                 continue
             latest = lines[provider, unit, before[-1]]
-            if any(_changed(latest, provider, change)):
+            if any(_replacement_lines(latest, provider, change)):
                 lines.setdefault((provider, unit, change.from_ns), list(latest))
             noted: set[tuple[str, Meter, str, str, int]] = set()
             for date in sorted({*dates, change.from_ns}):
                 listed = lines.get((provider, unit, date), []) if date >= change.from_ns else []
-                for place, line in list(_changed(listed, provider, change)):
+                for place, line in list(_replacement_lines(listed, provider, change)):
                     # later card versions repeat the same change
                     if (*line.key, line.above) not in noted:
-                        _note(report, change, listed[place], line)
+                        _report_change(report, change, listed[place], line)
                         noted.add((*line.key, line.above))
                     listed[place] = line
 
 
-def _at_tier(lines: list[PriceLine], tier: str, report: ImportReport) -> Iterator[PriceLine]:
+def _copy_to_tier(lines: list[PriceLine], tier: str, report: ImportReport) -> Iterator[PriceLine]:
     """Yields copies of the standard tier's price lines, assigned to `tier`, for models that have no
     prices in that tier.
     """
@@ -160,7 +162,7 @@ def _at_tier(lines: list[PriceLine], tier: str, report: ImportReport) -> Iterato
             yield replace(line, tier=tier)
 
 
-def _changed(
+def _replacement_lines(
     lines: list[PriceLine], provider: str, change: Change
 ) -> Iterator[tuple[int, PriceLine]]:
     """Yields the index and the replacement of each price line that an announced price change
@@ -180,7 +182,7 @@ def _changed(
             yield place, replace(line, price=price)
 
 
-def _note(report: ImportReport, change: Change, old: PriceLine, new: PriceLine) -> None:
+def _report_change(report: ImportReport, change: Change, old: PriceLine, new: PriceLine) -> None:
     tier = "" if old.tier == STANDARD else f" {old.tier}"
     above = f" above {old.above}" if old.above else ""
     what = f"{old.meter.label}{tier}{above} from {change.date}"

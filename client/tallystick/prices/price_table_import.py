@@ -167,7 +167,7 @@ def import_table(text: str, seller: Seller | None = None) -> PriceCatalog:
     unit = _currency(every, seller, is_chinese="输入" in text)
     lines: list[PriceLine] = []
     for row, of_row in prices:
-        read = [_draft(price, table, unit) for price in of_row]
+        read = [_convert_price(price, table, unit) for price in of_row]
         if Meter.INPUT not in row.cells:
             raise row.complain("", "has no price for input; write free if it costs nothing")
         for draft in read:
@@ -176,7 +176,7 @@ def import_table(text: str, seller: Seller | None = None) -> PriceCatalog:
                 given = (draft.what, draft.literal, draft.price)
                 report.note(Action.FLAGGED, reason, row.model, *given)
         try:
-            lines += _lines(row.model, read)
+            lines += _to_price_lines(row.model, read)
         except LineRefused as error:
             raise row.complain(
                 "", f"is not a valid price line: {error.message.removesuffix('.')}"
@@ -204,9 +204,13 @@ def _declared_scale(price: _Price) -> tuple[int, _Label] | None:
     for label in price.labels:
         for scale in sorted(label.units.scales):
             if scale not in _EXPONENTS:
-                raise label.error(f"is {_per(scale)}; convert the prices to per million tokens")
+                raise label.error(
+                    f"is {_format_scale(scale)}; convert the prices to per million tokens"
+                )
             if found is not None and found[0] != scale:
-                raise label.error(f"is {_per(scale)}, but also {_per(found[0])}; remove one")
+                raise label.error(
+                    f"is {_format_scale(scale)}, but also {_format_scale(found[0])}; remove one"
+                )
             found = scale, label
     return found
 
@@ -223,14 +227,14 @@ def _check_scales(prices: Sequence[_Price]) -> None:
         if unusual is not None:
             where = f"{price.meter.label} of {price.row.model}"
             raise unusual[1].error(
-                f"is {_per(unusual[0])}, but {where} has no scale; {_STATE_SCALE}"
+                f"is {_format_scale(unusual[0])}, but {where} has no scale; {_STATE_SCALE}"
             )
         for label in price.labels:
             for scale in sorted(label.units.mentioned_scales - {MILLION}):
-                raise label.error(f"suggests prices {_per(scale)}; {_STATE_SCALE}")
+                raise label.error(f"suggests prices {_format_scale(scale)}; {_STATE_SCALE}")
 
 
-def _per(scale: int) -> str:
+def _format_scale(scale: int) -> str:
     if not scale:
         return "per something other than tokens"
     return {1: "per token", MILLION: "per million tokens"}.get(scale, f"per {scale:,} tokens")
@@ -277,7 +281,7 @@ def _resolve_sign(possible: Currency, source: _Label, seller: Seller, *, is_chin
     return candidates[0]
 
 
-def _draft(price: _Price, table: _Table, unit: str) -> Draft:
+def _convert_price(price: _Price, table: _Table, unit: str) -> Draft:
     """Converts a price cell to billionths of the currency unit per million tokens."""
     meter, number = price.meter, price.number
     cell, error = price.row.cells[meter], price.labels[-1].error
@@ -330,7 +334,7 @@ def _without_exponent(cell: str, exponent: int) -> str:
     return cell if steps is None else format_amount(steps, "", exponent)
 
 
-def _lines(model: str, drafts: list[Draft]) -> Iterator[PriceLine]:
+def _to_price_lines(model: str, drafts: list[Draft]) -> Iterator[PriceLine]:
     for draft in drafts:
         price = draft.price or 0
         yield PriceLine(
@@ -392,7 +396,7 @@ def _toml_row(text: str, model: str, values: Mapping[str, object]) -> _Row:
             raise error(heading.advice)
     if not cells:
         raise toml_error(text, [model], "has no price")
-    return _Row(model, cells, _complain_toml(text, model), headings, labels)
+    return _Row(model, cells, _toml_error_factory(text, model), headings, labels)
 
 
 def _toml_comments(text: str) -> Iterator[_Label]:
@@ -404,7 +408,7 @@ def _toml_comments(text: str) -> Iterator[_Label]:
         is_top = is_top and not re.match(r"\s*\[|[^#]*[{.]", line)
         if comment := _TOML_COMMENT.match(line):
             units = title_units(comment[1])
-            error = partial(_complain_csv(number), "the comment")
+            error = partial(_csv_error_factory(number), "the comment")
             yield _Label(units if is_top else units.as_mentions(), error)
 
 
@@ -414,7 +418,7 @@ def _toml_number(text: str, place: list[str], value: Any) -> str:  # noqa: ANN40
     return str(value).strip()
 
 
-def _complain_toml(text: str, model: str) -> _Complain:
+def _toml_error_factory(text: str, model: str) -> _Complain:
     return lambda heading, why: toml_error(text, [model, heading] if heading else [model], why)
 
 
@@ -435,11 +439,11 @@ def _from_csv(text: str) -> _Table:
     for line, row in titles:
         title = _CELL_BOUNDARY.sub(" ", ",".join(row)).strip()
         place = f"the {'title' if line < head else 'footnote'} {title!r}"
-        table.labels.append(_Label(title_units(title), partial(_complain_csv(line), place)))
-    model, columns = _columns(headings, head, table, [row for _, row in body])
+        table.labels.append(_Label(title_units(title), partial(_csv_error_factory(line), place)))
+    model, columns = _parse_headings(headings, head, table, [row for _, row in body])
     seen: dict[str, int] = {}
     for line, row in body:
-        complain = _complain_csv(line)
+        complain = _csv_error_factory(line)
         if any(row[len(headings) :]):
             count = f"has {len(row)} cells, but there are {len(headings)} headings"
             raise complain("", f"{count}; put quotation marks around a cell with {delimiter!r}")
@@ -490,7 +494,7 @@ def _row_labels(cells: Sequence[tuple[Heading, str]], complain: _Complain) -> It
             yield _Label(title_units(cell).as_mentions(), error)
 
 
-def _columns(
+def _parse_headings(
     headings: Sequence[Heading], line: int, table: _Table, rows: Sequence[Sequence[str]]
 ) -> tuple[int, dict[Meter, _Label]]:
     """Validates the headings and returns the model column and the price columns.
@@ -500,7 +504,7 @@ def _columns(
     model = min((each for each in headings if each.role is Role.MODEL), key=lambda each: each.rank)
     columns: dict[Meter, _Label] = {}
     for index, heading in enumerate(headings):
-        error = partial(_complain_csv(line), f"the column {heading.text!r}")
+        error = partial(_csv_error_factory(line), f"the column {heading.text!r}")
         if heading.role is Role.UNKNOWN:
             raise error(heading.advice)
         is_second_model = heading.role is Role.MODEL and heading is not model
@@ -548,5 +552,5 @@ def _csv_rows(text: str, delimiter: str, *, strict: bool = True) -> Iterator[tup
         ) from error
 
 
-def _complain_csv(line: int) -> _Complain:
+def _csv_error_factory(line: int) -> _Complain:
     return lambda heading, why: SavedTextError(f"{heading or 'the row'} {why}", line)

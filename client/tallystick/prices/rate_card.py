@@ -117,7 +117,7 @@ class Card:
         found = []
         for tier in sorted({line.tier for line in own}):
             priced = {line.meter for line in own if line.tier == tier}
-            for meter, whole in _wholes(model).items():
+            for meter, whole in _parent_meters(model).items():
                 is_missing = whole in priced and meter not in priced
                 if is_missing and self._falls_back_to_parent(meter, Served(model, 0, tier)):
                     flags = LineFlag.SAME_AS | LineFlag.ANY
@@ -132,7 +132,7 @@ class Card:
         """
         found = self._find(meter, served, input_length)
         if found is UnpricedReason.NO_LINE and self._falls_back_to_parent(meter, served):
-            whole = self._find(_wholes(served.model)[meter], served, input_length)
+            whole = self._find(_parent_meters(served.model)[meter], served, input_length)
             if isinstance(whole, PriceLine):
                 flags = whole.flags & LineFlag.ANY | LineFlag.SAME_AS
                 return PriceLine(
@@ -153,7 +153,7 @@ class Card:
     ) -> PriceLine | Literal[UnpricedReason.NO_LINE, UnpricedReason.NOT_NOW]:
         minute = minute_of_week(served.at_ns)
         is_known = False
-        for key in _keys(meter, served):
+        for key in _lookup_keys(meter, served):
             best: PriceLine | None = None
             for line in self._index.get(key, ()):
                 is_known = True
@@ -171,9 +171,9 @@ class Card:
         Does not apply if the catalog's price was unparsable, nor to the input of speech models,
         which price each input type separately.
         """
-        if meter not in _wholes(served.model) or self.gaps is None:
+        if meter not in _parent_meters(served.model) or self.gaps is None:
             return False
-        speaks = any(key in self._index for key in _keys(Meter.OUTPUT_AUDIO, served))
+        speaks = any(key in self._index for key in _lookup_keys(Meter.OUTPUT_AUDIO, served))
         is_lost = (served.model, meter, served.tier) in self.gaps
         return not is_lost and (meter.group is Group.OUTPUT_TOKENS or not speaks)
 
@@ -193,10 +193,10 @@ class Card:
             if any(self.find(meter, served, other) != line for other in others):
                 reason = UnpricedReason.SEVERAL_BANDS
                 raise Unpriced(self.provider, served.model, meter.label, reason)
-            parts.append(Part(meter, count, line, self._follow(line, served, length)))
+            parts.append(Part(meter, count, line, self._resolve_alias(line, served, length)))
         return Charge(self.unit, self.digest, tuple(parts))
 
-    def _follow(self, line: PriceLine, served: Served, length: int) -> PriceLine:
+    def _resolve_alias(self, line: PriceLine, served: Served, length: int) -> PriceLine:
         if line.same_as is None:
             return line
         is_gap = line.same_as is Meter.UNKNOWN
@@ -208,7 +208,7 @@ class Card:
         return target
 
 
-def _wholes(model: str) -> Mapping[Meter, Meter]:
+def _parent_meters(model: str) -> Mapping[Meter, Meter]:
     """Maps each meter to its parent meter, whose price applies to it by default for this model."""
     return _OF_SPEECH if SPEAKS.search(model) else DOCUMENTED
 
@@ -237,7 +237,7 @@ def _index(lines: tuple[PriceLine, ...]) -> dict[_Key, tuple[PriceLine, ...]]:
     return index
 
 
-def _keys(meter: Meter, served: Served) -> Iterable[_Key]:
+def _lookup_keys(meter: Meter, served: Served) -> Iterable[_Key]:
     regions = (served.region, ANY) if served.region else (ANY,)
     for model in (served.model, ANY):
         for tier in (served.tier, ANY):

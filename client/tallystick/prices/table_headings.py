@@ -103,7 +103,7 @@ class Heading:
     @property
     def advice(self) -> str:
         """The error text for an unrecognised heading, with a suggestion if possible."""
-        words = _words(self.units.rest)
+        words = _split_words(self.units.rest)
         similar = did_you_mean("_".join(words), _METERS)
         if similar and not {"input", "output", "cache"} & set(words):
             return f"is unknown{similar}"
@@ -115,7 +115,7 @@ class Heading:
 
 def parse_heading(text: str) -> Heading:
     units = label_units(text)
-    words = frozenset(_words(units.rest))
+    words = frozenset(_split_words(units.rest))
     if words not in _PRICES:
         for code in re.findall(r"\b[A-Z]{3}\b", units.rest):  # a custom unit of the seller
             if words - {code.lower()} in _PRICES:
@@ -135,7 +135,7 @@ def parse_heading(text: str) -> Heading:
     return Heading(text, Role.IGNORED if words in _IGNORED else Role.UNKNOWN, units)
 
 
-def _words(text: str) -> list[str]:
+def _split_words(text: str) -> list[str]:
     spaced = _CJK_WORD.sub(lambda match: f" {_REPLACEMENTS[match[0]]} ", text.casefold())
     words = re.findall(r"\w+|[^\w\s()\[\]/,.:*、【】-]", without_filler(spaced))
     return " ".join(_REPLACEMENTS.get(word, word) for word in words).split()

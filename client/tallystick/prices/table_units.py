@@ -138,32 +138,32 @@ def label_units(text: str) -> Units:
     """Extracts the currencies and scales from a heading or unit cell, and treats all of them as
     applying to the prices.
     """
-    text = re.sub(r"(?<=[a-z]{2})(?=[A-Z0-9])|(?<=[0-9][KM])(?=[A-Z][a-z])", " ", _normal(text))
+    text = re.sub(r"(?<=[a-z]{2})(?=[A-Z0-9])|(?<=[0-9][KM])(?=[A-Z][a-z])", " ", _normalize(text))
     text = re.sub(r"(?<=[A-Z]{3})(?=[A-Z][a-z]{2})", " ", text)
     scales: set[int] = set()
 
     def take(match: re.Match[str]) -> str:
-        scale = _scale_of(match)
+        scale = _parse_scale(match)
         if scale is None or match[0].strip().lower() in {"thousands", "millions"}:
             return match[0]
         scales.add(scale)
         # "per 1K input tokens" also names the column.
         return f" {match['meter'] or ''} "
 
-    currencies, rest = _take_currencies(_QUANTITY.sub(take, text))
+    currencies, rest = _extract_currencies(_QUANTITY.sub(take, text))
     return Units(frozenset(scales), currencies, rest=rest)
 
 
 def price_units(text: str) -> Units:
     """Extracts the currency and scale from a price cell, leaving the number in `rest`."""
-    text = text if re.search("[²³¹⁰-₟¼-¾]", text) else _normal(text)  # 1.5² is not 1.52
+    text = text if re.search("[²³¹⁰-₟¼-¾]", text) else _normalize(text)  # 1.5² is not 1.52
     suffix = re.search(r"/|每|\bper\b", text, re.IGNORECASE)
     scales: frozenset[int] = frozenset()
     if suffix is not None:
         units = label_units(text[suffix.start() :])
         if units.scales and units.is_only_units and not units.currencies:
             scales, text = units.scales, text[: suffix.start()]
-    currencies, rest = _take_currencies(text)
+    currencies, rest = _extract_currencies(text)
     return Units(scales, currencies, rest=rest.strip())
 
 
@@ -175,10 +175,10 @@ def title_units(text: str) -> Units:
     label = label_units(text)
     if label.is_only_units:
         return label
-    text = _normal(text)
+    text = _normalize(text)
     declared, mentioned = set[int](), set[int]()
     for match in _QUANTITY.finditer(text):
-        scale, before = _scale_of(match), text[: match.start()]
+        scale, before = _parse_scale(match), text[: match.start()]
         if scale is None or _SIZE_AFTER.match(text, match.end()):
             continue
         if match["per"] or match["suffix"]:
@@ -190,7 +190,7 @@ def title_units(text: str) -> Units:
     for match in _CURRENCY.finditer(text):
         if not _is_part_of_amount(match):
             follows_number = re.search(r"(?<![0-9./-])[0-9]{1,3} ?$", text[: match.start()])
-            (others if follows_number else currencies).add(_currency_of(match))
+            (others if follows_number else currencies).add(_parse_currency(match))
     others |= {(match[match.lastindex or 0].upper(),) for match in _OTHER_UNIT.finditer(text)}
     others |= {(each,) for each in _CURRENCY.sub("", text) if unicodedata.category(each) == "Sc"}
     return Units(
@@ -211,11 +211,11 @@ def note_units(text: str) -> Units:
     return units if units.is_only_units and is_explicit else units.as_mentions()
 
 
-def _normal(text: str) -> str:
+def _normalize(text: str) -> str:
     return " ".join(unicodedata.normalize("NFKC", text.replace("_", " ")).split())
 
 
-def _scale_of(match: re.Match[str]) -> int | None:
+def _parse_scale(match: re.Match[str]) -> int | None:
     """Returns the token count in a phrase such as "per 1M tokens", 0 if the phrase counts something
     else, or None if it is not a scale.
     """
@@ -257,12 +257,12 @@ def _is_declaration(match: re.Match[str], scale: int) -> bool:
     return per not in _FOR or scale in {1, 1_000, MILLION}  # "for 100K tokens or fewer"
 
 
-def _currency_of(match: re.Match[str]) -> Currency:
+def _parse_currency(match: re.Match[str]) -> Currency:
     return _CURRENCIES[(match.lastindex or 1) - 1][0]
 
 
-def _take_currencies(text: str) -> tuple[frozenset[Currency], str]:
-    return frozenset(map(_currency_of, _CURRENCY.finditer(text))), _CURRENCY.sub(" ", text)
+def _extract_currencies(text: str) -> tuple[frozenset[Currency], str]:
+    return frozenset(map(_parse_currency, _CURRENCY.finditer(text))), _CURRENCY.sub(" ", text)
 
 
 def _is_part_of_amount(match: re.Match[str]) -> bool:

@@ -38,18 +38,20 @@ class CardCache:
             self._cards.move_to_end((card, model))
         return found
 
-    def recent(self, card: CardId, model: NameId | None, now_ns: int) -> ListedCard | None:
+    def get_if_fresh(self, card: CardId, model: NameId | None, now_ns: int) -> ListedCard | None:
         """Returns a cached rate card only if its state was read from the ledger recently."""
         found = self.get(card, model)
         is_recent = 0 <= now_ns - self._read_at_ns.get((card, model), 0) < limits.CARD_ROW_NS
         return found if is_recent else None
 
-    def in_force(self, owner: PrincipalId, model: NameId | str, now_ns: int) -> ListedCard | None:
+    def current_card(
+        self, owner: PrincipalId, model: NameId | str, now_ns: int
+    ) -> ListedCard | None:
         """Returns the owner's current rate card for a model, if recently cached."""
         key = self._in_force.get((owner, model))
-        return None if key is None else self.recent(*key, now_ns)
+        return None if key is None else self.get_if_fresh(*key, now_ns)
 
-    def sells(self, owner: PrincipalId, model: NameId | str, key: _Key) -> None:
+    def set_current_card(self, owner: PrincipalId, model: NameId | str, key: _Key) -> None:
         """Records which of a provider's rate cards currently prices a model."""
         if len(self._in_force) >= limits.MAX_CARDS_IN_FORCE:
             self._in_force.clear()
@@ -60,7 +62,7 @@ class CardCache:
             (kept.row.unit for (each, _), kept in self._cards.items() if each == card), None
         )
 
-    def of(self, row: CardRow, model: NameId | None) -> ListedCard | None:
+    def get_updated(self, row: CardRow, model: NameId | None) -> ListedCard | None:
         """Returns a cached rate card updated with the newer state `row`, or None if it is not
         cached.
 

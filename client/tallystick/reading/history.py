@@ -154,7 +154,7 @@ class HistoryRecord:
         """
         if not self.data:
             return None
-        return _decoded(bytes(self.data), bytes(self.conts))
+        return _decode_record(bytes(self.data), bytes(self.conts))
 
     def is_made_by(self, principal: PrincipalId, ledger_id: LedgerId) -> bool:
         """Whether `principal` created the object whose ID is in this record's `made` field."""
@@ -165,7 +165,7 @@ class HistoryRecord:
 
 
 @lru_cache(1)  # callers access one entry's record several times before the next entry's
-def _decoded(data: bytes, conts: bytes) -> Record | Raw:
+def _decode_record(data: bytes, conts: bytes) -> Record | Raw:
     return decode(data + conts) if conts else decode_head(data)
 
 
@@ -203,12 +203,12 @@ def decode_records(
         ProtocolError: The data is invalid or inconsistent.
     """
     try:
-        return tuple(_records(answer.records, answer.effects, answer.conts, with_conts))
+        return tuple(_decode_records(answer.records, answer.effects, answer.conts, with_conts))
     except (LedgerError, ValueError, struct.error) as error:
         raise ProtocolError(f"Invalid history response from a node: {error}.") from error
 
 
-def _records(
+def _decode_records(
     rows: bytes, effects: bytes, conts: bytes, with_conts: bool
 ) -> Iterator[HistoryRecord]:
     start = cont_start = 0
@@ -235,7 +235,7 @@ def _records(
         is_hidden = bool(flags & _ONLY_EXPIRED)
         own_conts = b""
         if with_conts and not is_hidden:
-            own_conts = _conts_of(data, conts, cont_start)
+            own_conts = _continuation_records(data, conts, cont_start)
             cont_start += len(own_conts)
         yield HistoryRecord(
             SequenceNumber(sequence),
@@ -259,7 +259,7 @@ def _records(
         )
 
 
-def _conts_of(head: bytes, conts: bytes, start: int) -> bytes:
+def _continuation_records(head: bytes, conts: bytes, start: int) -> bytes:
     """Returns a record's continuation (CONT) records, verified against the hash in the main record.
 
     Raises:

@@ -29,7 +29,7 @@ _ENDED: Final = frozenset({Cause.EXPIRY, Cause.CHANNEL_CLOSE, Cause.GRANT_RETURN
 _MAKING: Final = frozenset({Kind.RESERVE, Kind.MANDATE, Kind.CHANNEL, Kind.GRANT})
 
 
-def records_of(content: bytes, row: bytes) -> tuple[SequenceNumber, list[HistoryRecord]]:
+def block_records(content: bytes, row: bytes) -> tuple[SequenceNumber, list[HistoryRecord]]:
     """Returns the first sequence number after a block, and the block's records.
 
     `content` is the encoded block and `row` its encoded results. The records' `made` is not set.
@@ -45,7 +45,7 @@ def records_of(content: bytes, row: bytes) -> tuple[SequenceNumber, list[History
         raise ProtocolError(f"Invalid log response from a node: {error}.") from error
 
 
-def parts_of(
+def record_pages(
     blocks: Iterable[ledger_pb2.LogBlock],
 ) -> Iterator[tuple[SequenceNumber, list[HistoryRecord]]]:
     """Yields the records of `blocks` in pages, each with the next sequence number.
@@ -56,7 +56,7 @@ def parts_of(
     next_sequence, found = SequenceNumber(0), list[HistoryRecord]()
     for block in blocks:
         try:
-            next_sequence, records = records_of(block.block, block.applied)
+            next_sequence, records = block_records(block.block, block.applied)
         except ProtocolError:
             yield next_sequence, found
             raise
@@ -72,16 +72,16 @@ def _records(block: Block, rows: AppliedRows | None) -> Iterator[HistoryRecord]:
     for position, envelope in enumerate(block.envelopes):
         first, behind = behind, behind + envelope.header.record_count
         if rows is None:
-            yield from _executed(block, envelope, first, b"", [])
+            yield from _executed_records(block, envelope, first, b"", [])
         # otherwise the whole envelope was rejected and had no effect
         elif not rows.codes[position]:
             results = rows.results_of(first, envelope.header.record_count)
-            yield from _executed(
+            yield from _executed_records(
                 block, envelope, first, results, decode_effects(rows.effects_of(position))
             )
 
 
-def _executed(
+def _executed_records(
     block: Block, envelope: Envelope, first: int, results: bytes, effects: list[Effect]
 ) -> Iterator[HistoryRecord]:
     by_record: dict[int, list[Effect]] = {}
@@ -107,13 +107,15 @@ def _executed(
         )
 
 
-def makers(records: list[HistoryRecord], known: Container[PublicKey]) -> dict[PublicKey, AccountId]:
+def creator_keys(
+    records: list[HistoryRecord], known: Container[PublicKey]
+) -> dict[PublicKey, AccountId]:
     """Returns each new key that created an object, with an account of the key's principal.
 
     Keys are pruned, but accounts are not, and their owners never change.
     """
     found = {}
-    for key, entry in {x.signer: x for x in records if x.signer and _makes(x)}.items():
+    for key, entry in {x.signer: x for x in records if x.signer and _creates_object(x)}.items():
         record = None if key in known else entry.record
         if isinstance(record, Grant):
             found[key] = record.pool_account
@@ -124,19 +126,19 @@ def makers(records: list[HistoryRecord], known: Container[PublicKey]) -> dict[Pu
     return found
 
 
-def with_made(
+def with_created_id(
     record: HistoryRecord, ledger_id: LedgerId, principals: Mapping[PublicKey, PrincipalId | None]
 ) -> HistoryRecord:
     """Returns the record with `made` set to the ID of the object that it created.
 
     The record is unchanged if its signer's principal is unknown.
     """
-    owner = principals.get(record.signer) if record.signer and _makes(record) else None
+    owner = principals.get(record.signer) if record.signer and _creates_object(record) else None
     if owner is None or record.envelope_id is None:
         return record
     index = record.sequence - (record.envelope_sequence or 0)
     return replace(record, made=object_id(ledger_id, owner, record.envelope_id, index))
 
 
-def _makes(record: HistoryRecord) -> bool:
+def _creates_object(record: HistoryRecord) -> bool:
     return record.ok and record.kind in _MAKING

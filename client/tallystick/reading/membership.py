@@ -101,7 +101,7 @@ class MembershipTracker:
         Raises:
             ConfigurationError: The client was not given the genesis.
         """
-        return self._news.history
+        return self._current_update.history
 
     @property
     def file(self) -> MembersFile:
@@ -109,10 +109,10 @@ class MembershipTracker:
 
         Raises the same errors as `history`.
         """
-        return self._news.file
+        return self._current_update.file
 
     @property
-    def _news(self) -> _Update:
+    def _current_update(self) -> _Update:
         if self._known is None:
             raise ConfigurationError(
                 _NO_GENESIS,
@@ -120,7 +120,7 @@ class MembershipTracker:
             )
         return self._known
 
-    def look(self, finisher: BackgroundTasks) -> None:
+    def refresh_if_due(self, finisher: BackgroundTasks) -> None:
         """Starts a background refresh of the membership if one is due."""
         if self._path is None and not self._pool.has_news:
             return
@@ -133,24 +133,24 @@ class MembershipTracker:
             self._looked_s, self._pool.has_news = now_s, False
             finisher.start(self.refresh(), "Refreshing the membership")
 
-    def look_for_ca(self, finisher: BackgroundTasks) -> None:
+    def start_ca_search(self, finisher: BackgroundTasks) -> None:
         """Starts a background search for a new CA after a failed handshake, if one is due."""
         now_s = asyncio.get_running_loop().time()
         is_due = now_s - self._fetched_s >= limits.UNVERIFIED_FETCH_EVERY_S
         if is_due and self._known is not None:
             self._fetched_s = now_s
-            finisher.start(self._learn_ca(), "Looking for a new CA")
+            finisher.start(self._discover_ca(), "Looking for a new CA")
 
-    async def _learn_ca(self) -> None:
+    async def _discover_ca(self) -> None:
         """Asks every address for the history, and adopts the longest if the rest are its start."""
         known = dict.fromkeys((*self._pool.addresses, *self._pool.configured))
         addresses = [each for each in known if not proxy_variable(each)]
         heard = [each for each in await asyncio.gather(*map(self._fetch, addresses)) if each]
-        news = max(heard, key=_length, default=self._news)
+        news = max(heard, key=_history_length, default=self._current_update)
         # Not just `continues`: former nodes' keys could insert a CA change into the real history.
         if any(
-            news.history.steps[: _length(each)] != each.history.steps
-            for each in (self._news, *heard)
+            news.history.steps[: _history_length(each)] != each.history.steps
+            for each in (self._current_update, *heard)
         ):
             return
         offered = news.history.named(pem for each in heard for pem in each.file.certificates)
@@ -159,13 +159,17 @@ class MembershipTracker:
         if not {*added} <= {*self.file.certificates}:
             certificates = news.history.named((*self.file.certificates, *added))
             self._pool.has_news = True  # for the addresses, over a verified connection
-            await self._adopt(_Update(replace(file, certificates=certificates), news.history))
+            await self._apply_update(
+                _Update(replace(file, certificates=certificates), news.history)
+            )
 
     async def _fetch(self, address: str) -> _Update | None:
         """Fetches and verifies a history from a server that is not authenticated."""
         with suppress(OSError, EOFError, ValueError, DecodeError, LedgerError):
             async with asyncio.timeout(limits.UNVERIFIED_FETCH_TIMEOUT_S):
-                return await _extend(partial(get_members_unverified, address), self._news)
+                return await _fetch_extension(
+                    partial(get_members_unverified, address), self._current_update
+                )
         return None
 
     async def refresh(self) -> History:
@@ -174,39 +178,41 @@ class MembershipTracker:
         Raises:
             ConfigurationError: The client was not given the genesis.
         """
-        before, addresses = self._news, self._pool.addresses
+        before, addresses = self._current_update, self._pool.addresses
         by_chance = addresses[int(self._environment.jitter() * len(addresses))]
         asked = {self._pool.target.address, by_chance}
-        heard = await self._ask_all(asked, limits.QUICK_CONNECT_S)
-        heard = heard or await self._ask_all(addresses, limits.CONNECT_TIMEOUT_S)
-        newest = max(heard, key=_length, default=before)
+        heard = await self._query_all(asked, limits.QUICK_CONNECT_S)
+        heard = heard or await self._query_all(addresses, limits.CONNECT_TIMEOUT_S)
+        newest = max(heard, key=_history_length, default=before)
         if newest.file.steps and not self._has_known(newest):
-            await self._visit(newest)
+            await self._verify_addresses(newest)
         return self.history
 
-    async def _ask_all(self, addresses: Collection[str], within_s: float) -> list[_Update]:
-        asked = (self._ask(self._pool.node(each), within_s) for each in addresses)
+    async def _query_all(self, addresses: Collection[str], within_s: float) -> list[_Update]:
+        asked = (self._fetch_history(self._pool.node(each), within_s) for each in addresses)
         answers = await asyncio.gather(*asked)
         return [each for each in answers if each is not None]
 
     def _has_known(self, news: _Update) -> bool:
         """Whether an update contains no new changes, certificates or addresses."""
-        known, said = _places(self._news), _places(news)
+        known, said = _voter_addresses(self._current_update), _voter_addresses(news)
         return (
-            _length(news) <= _length(self._news)
+            _history_length(news) <= _history_length(self._current_update)
             and known.keys() == self.history.newest.voters
             and {*news.file.certificates} <= {*self.file.certificates}
             and all(each[0] in said.get(raft_id, ()) for raft_id, each in known.items())
         )
 
-    async def _visit(self, news: _Update) -> None:
+    async def _verify_addresses(self, news: _Update) -> None:
         """Verifies the node addresses in a membership update by connecting to them, then applies
         and saves the update.
         """
-        places = [(raft_id, each) for raft_id, few in _places(news).items() for each in few]
-        heard = await asyncio.gather(*(self._meet(*place) for place in places))
+        places = [
+            (raft_id, each) for raft_id, few in _voter_addresses(news).items() for each in few
+        ]
+        heard = await asyncio.gather(*(self._fetch_from_member(*place) for place in places))
         met = {place: each for place, each in zip(places, heard, strict=True) if each}
-        newest = max((news, *met.values()), key=_length)
+        newest = max((news, *met.values()), key=_history_length)
         if not newest.history.continues(self.history):
             return  # a concurrent refresh got further
         there, before = newest.history.newest.voters, self.file
@@ -218,9 +224,9 @@ class MembershipTracker:
             addresses={raft_id: each for raft_id, each in addresses.items() if raft_id in there},
             certificates=newest.history.named((*before.certificates, *newest.file.certificates)),
         )
-        await self._adopt(_Update(file, newest.history))
+        await self._apply_update(_Update(file, newest.history))
 
-    async def _adopt(self, update: _Update) -> None:
+    async def _apply_update(self, update: _Update) -> None:
         """Applies and saves a verified update."""
         self._known = update
         self._prefer()
@@ -229,32 +235,35 @@ class MembershipTracker:
                 await asyncio.to_thread(keep, self._path, update.file)
 
     def _prefer(self) -> None:
-        places = {each[0]: f"node-{raft_id}" for raft_id, each in _places(self._news).items()}
+        places = {
+            each[0]: f"node-{raft_id}"
+            for raft_id, each in _voter_addresses(self._current_update).items()
+        }
         if self.history.newest.number and len(places) >= self.history.newest.majority:
-            self._pool.learn(places)
+            self._pool.update_members(places)
         if self.file.steps:
-            self._pool.trust(lambda tls: authorities(tls, self.file, self.history))
+            self._pool.update_cas(lambda tls: authorities(tls, self.file, self.history))
 
-    async def _meet(self, raft_id: int, address: str) -> _Update | None:
+    async def _fetch_from_member(self, raft_id: int, address: str) -> _Update | None:
         """Fetches the membership from a node, verifying its TLS identity, or returns None."""
         try:
-            node = self._pool.named(address, f"node-{raft_id}")
+            node = self._pool.node_with_tls_name(address, f"node-{raft_id}")
         except ConfigurationError:
             return None
-        is_urgent = len(_places(self._news)) < self.history.newest.majority
+        is_urgent = len(_voter_addresses(self._current_update)) < self.history.newest.majority
         try:
-            return await self._ask(
+            return await self._fetch_history(
                 node, limits.CONNECT_TIMEOUT_S if is_urgent else limits.QUICK_CONNECT_S
             )
         finally:
             await node.close()
 
-    async def _ask(self, node: Node, within_s: float) -> _Update | None:
+    async def _fetch_history(self, node: Node, within_s: float) -> _Update | None:
         """Fetches and verifies one node's membership history, or returns None."""
-        known = self._news
+        known = self._current_update
         with suppress(TallystickError, LedgerError, NotConnected, grpc.aio.AioRpcError):
             await node.connect(within_s)
-            return await _extend(partial(_get_members, node), known)
+            return await _fetch_extension(partial(_get_members, node), known)
         return None
 
 
@@ -263,7 +272,7 @@ async def _get_members(node: Node, behind: int) -> ledger_pb2.GetMembersResponse
     return await node.ask(GET_MEMBERS, request, None, limits.MEMBERS_TIMEOUT_S)
 
 
-async def _extend(fetch: _Fetch, known: _Update) -> _Update:
+async def _fetch_extension(fetch: _Fetch, known: _Update) -> _Update:
     """Fetches a valid history that contains `known`, or raises ProofError."""
     with suppress(ProofError):
         return await _read(fetch, known)
@@ -307,11 +316,11 @@ def _is_proved_too_late(step: SignedReceipt) -> bool:
     return isinstance(records.decode(step.record), records.Members) and size != step.leaf_index + 1
 
 
-def _length(news: _Update) -> int:
+def _history_length(news: _Update) -> int:
     return len(news.file.steps)
 
 
-def _places(news: _Update) -> dict[int, list[str]]:
+def _voter_addresses(news: _Update) -> dict[int, list[str]]:
     """Returns the client addresses of each voter, by Raft ID."""
     said = {each: news.file.addresses.get(each, "") for each in sorted(news.history.newest.voters)}
     return {raft_id: text.split(" ")[1:] for raft_id, text in said.items() if " " in text}

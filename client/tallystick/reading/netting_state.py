@@ -74,16 +74,16 @@ def decode_netting(answer: ledger_pb2.GetNettingResponse) -> NettingState | None
     if not answer.unit:
         return None
     try:
-        gross_and_moved = [_u128(part) for part in _parts(answer.figures, ID_BYTES)]
+        gross_and_moved = [_u128(part) for part in _split_chunks(answer.figures, ID_BYTES)]
         figures = gross_and_moved or [0] * _FIGURES
         closed_gross, closed_moved, open_gross, open_moved = figures
         return NettingState(
             DeferredUnitRow.decode(answer.unit),
-            _rows(WindowRow, answer.windows),
-            _rows(MemberRow, answer.members),
-            tuple(map(_position, _parts(answer.closed, _POSITION_BYTES))),
-            tuple(map(_position, _parts(answer.open, _POSITION_BYTES))),
-            _rows(PairRow, answer.pairs),
+            _decode_rows(WindowRow, answer.windows),
+            _decode_rows(MemberRow, answer.members),
+            tuple(map(_decode_position, _split_chunks(answer.closed, _POSITION_BYTES))),
+            tuple(map(_decode_position, _split_chunks(answer.open, _POSITION_BYTES))),
+            _decode_rows(PairRow, answer.pairs),
             closed_gross,
             closed_moved,
             open_gross,
@@ -94,16 +94,16 @@ def decode_netting(answer: ledger_pb2.GetNettingResponse) -> NettingState | None
         raise ProtocolError(f"Invalid netting response from a node: {error}") from error
 
 
-def _rows(row_type: type[_Row], data: bytes) -> tuple[_Row, ...]:
-    return tuple(row_type.decode(part) for part in _parts(data, row_type.LAYOUT.size))
+def _decode_rows(row_type: type[_Row], data: bytes) -> tuple[_Row, ...]:
+    return tuple(row_type.decode(part) for part in _split_chunks(data, row_type.LAYOUT.size))
 
 
-def _position(data: bytes) -> Position:
-    account, owes, due = _parts(data, ID_BYTES)
+def _decode_position(data: bytes) -> Position:
+    account, owes, due = _split_chunks(data, ID_BYTES)
     return Position(AccountId(account), Amount(_u128(owes)), Amount(_u128(due)))
 
 
-def _parts(data: bytes, size: int) -> Iterator[bytes]:
+def _split_chunks(data: bytes, size: int) -> Iterator[bytes]:
     if len(data) % size:
         raise ValueError(
             f"the response's length {len(data)} is not a multiple of the row size {size}"

@@ -21,7 +21,7 @@ class Paged(AsyncGenerator[_Item, None]):
 
     def __init__(self, pages: AsyncGenerator[Sequence[_Item], None]) -> None:
         self.pages = pages
-        self._items = _items_of(pages)
+        self._items = _flatten_pages(pages)
 
     def asend(self, value: None) -> Coroutine[Any, Any, _Item]:
         return self._items.asend(value)
@@ -33,7 +33,9 @@ class Paged(AsyncGenerator[_Item, None]):
         return self._items.aclose()
 
 
-async def _items_of(pages: AsyncGenerator[Sequence[_Item], None]) -> AsyncGenerator[_Item, None]:
+async def _flatten_pages(
+    pages: AsyncGenerator[Sequence[_Item], None],
+) -> AsyncGenerator[_Item, None]:
     async with aclosing(pages):
         async for page in pages:
             for item in page:

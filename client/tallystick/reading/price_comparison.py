@@ -57,7 +57,7 @@ class RegisteredName:
     text: str
 
 
-def providers_of(row: CardRow, names: Iterable[RegisteredName]) -> tuple[str, ...]:
+def provider_names(row: CardRow, names: Iterable[RegisteredName]) -> tuple[str, ...]:
     """Returns a rate card's provider name, or all candidate names if the provider is ambiguous.
 
     `names` are the owner's PROVIDER names and its meters that start with `SOLD_AS`. Other owners'
@@ -100,7 +100,7 @@ class ListedCard:
     @property
     def providers(self) -> tuple[str, ...]:
         """The provider names under which the card is sold."""
-        return providers_of(self.row, self.names.values())
+        return provider_names(self.row, self.names.values())
 
     @property
     def provider(self) -> str:
@@ -152,21 +152,25 @@ class ListedCard:
             InvalidArgument: The model is not on the card.
             Unpriced: A meter, tier or region is not on the card, or is ambiguous.
         """
-        model = self._id_of(model)
+        model = self._model_id(model)
         lines = [line for line in self.lines if line.model == model]
         meters = {line.meter for line in lines} | set(self.row.length_meters)
         if usage.is_split_by(line.above for line in lines):  # the ledger sees only the total
-            raise self._unpriced(model, "input", UnpricedReason.SEVERAL_BANDS)
+            raise self._unpriced_error(model, "input", UnpricedReason.SEVERAL_BANDS)
         no_line = UnpricedReason.NO_LINE
         counted = {
-            self._place(model, meters, meter.label, no_line, optional=False): count
+            self._tier_or_region_id(model, meters, meter.label, no_line, optional=False): count
             for meter, count in usage
         }
         tiers = {line.tier for line in lines} - {ANY_NAME}
         regions = {line.region for line in lines} - {ANY_NAME}
         return ServedUsage(
-            self._place(model, tiers, tier, UnpricedReason.NO_TIER, optional=tier == STANDARD),
-            self._place(model, regions, region, UnpricedReason.NO_REGION, optional=not region),
+            self._tier_or_region_id(
+                model, tiers, tier, UnpricedReason.NO_TIER, optional=tier == STANDARD
+            ),
+            self._tier_or_region_id(
+                model, regions, region, UnpricedReason.NO_REGION, optional=not region
+            ),
             tuple(sorted(counted.items())),
         )
 
@@ -182,7 +186,7 @@ class ListedCard:
             InvalidArgument: The model is not on the card.
             Unpriced: A meter in `usage` has no price.
         """
-        model = self._id_of(model)
+        model = self._model_id(model)
         served = pricing.Served(model, usage.tier, usage.region, at_ns)
         lines = [line for line in self.lines if line.model == model]
         counts = dict(usage.lines)
@@ -191,7 +195,7 @@ class ListedCard:
         except pricing.UnpricedError as error:
             prices = self.prices(model, usage, at_ns)
             holes = ", ".join(self.text(meter) for meter in counts if prices[meter] is None)
-            raise self._unpriced(model, holes, UnpricedReason.NO_LINE) from error
+            raise self._unpriced_error(model, holes, UnpricedReason.NO_LINE) from error
 
     def prices(
         self, model: NameId | str, usage: ServedUsage, at_ns: int
@@ -206,7 +210,7 @@ class ListedCard:
         Raises:
             InvalidArgument: The model is not on the card.
         """
-        model = self._id_of(model)
+        model = self._model_id(model)
         served = pricing.Served(model, usage.tier, usage.region, at_ns)
         lines = [line for line in self.lines if line.model == model]
         counts = dict(usage.lines)
@@ -248,7 +252,7 @@ class ListedCard:
             InvalidArgument: The model is not on the card.
             Unpriced: A tier or region is not on the card.
         """
-        model, nothing = self._id_of(model), Usage({})
+        model, nothing = self._model_id(model), Usage({})
         wanted = each_text(tiers) or ([] if usage is not None else [STANDARD])
         by_tier = [self.served(model, nothing, tier).tier for tier in wanted]
         by_region = [
@@ -267,10 +271,10 @@ class ListedCard:
             debt_limit,
         )
 
-    def _id_of(self, model: NameId | str) -> NameId:
+    def _model_id(self, model: NameId | str) -> NameId:
         return self.model(model) if isinstance(model, str) else model
 
-    def _place(
+    def _tier_or_region_id(
         self,
         model: NameId,
         known: Iterable[NameId],
@@ -284,12 +288,12 @@ class ListedCard:
         """
         found = [each for each in known if self.text(each) == text]
         if len(found) > 1:
-            raise self._unpriced(model, text, UnpricedReason.AMBIGUOUS)
+            raise self._unpriced_error(model, text, UnpricedReason.AMBIGUOUS)
         if not found and not optional:
-            raise self._unpriced(model, text, missing)
+            raise self._unpriced_error(model, text, missing)
         return found[0] if found else ANY_NAME
 
-    def _unpriced(self, model: NameId, what: str, reason: UnpricedReason) -> Unpriced:
+    def _unpriced_error(self, model: NameId, what: str, reason: UnpricedReason) -> Unpriced:
         return Unpriced(self.provider, self.text(model), what, reason)
 
 
@@ -392,15 +396,15 @@ def offers_of(
     """
     wanted = frozenset(each_text(models))
     found = [
-        _offer(card, model, usage, at_ns, (tier, region))
+        _compute_offer(card, model, usage, at_ns, (tier, region))
         for card in cards
         for model in card.models
         if not card.is_end and (not wanted or card.text(model) in wanted)
     ]
-    return Listing(tuple(sorted(found, key=_order)))
+    return Listing(tuple(sorted(found, key=_offer_sort_key)))
 
 
-def _offer(
+def _compute_offer(
     card: ListedCard, model: NameId, usage: Usage | None, at_ns: int, place: tuple[str, str]
 ) -> Offer:
     if usage is None:
@@ -415,7 +419,7 @@ def _offer(
         return Offer(card, model, served, None, f"{error.meter}: {error.reason.value}")
 
 
-def _order(offer: Offer) -> tuple[bool, bytes, int, str, str, bytes]:
+def _offer_sort_key(offer: Offer) -> tuple[bool, bytes, int, str, str, bytes]:
     amount = -1 if offer.amount is None else offer.amount
     names = (offer.provider, offer.model_text)
     return offer.amount is None, offer.card.row.unit, amount, *names, offer.card.row.card

@@ -195,9 +195,9 @@ class Reader:
         """Returns a principal's spending limits, time zones and pending key recovery."""
         answer = await self.ask(GET_LIMITS, request, key, deadline_s)
         return SpendingLimits(
-            all_rows(LimitRow, answer.rows),
-            all_rows(ZoneRow, answer.zones),
-            all_rows(RecoveryRow, answer.recovery),
+            decode_present_rows(LimitRow, answer.rows),
+            decode_present_rows(ZoneRow, answer.zones),
+            decode_present_rows(RecoveryRow, answer.recovery),
         )
 
     async def pages(
@@ -217,7 +217,7 @@ class Reader:
         found: list[_Row] = []
         while True:
             request = behind(found[-1] if found else None)
-            page = all_rows(row_type, (await self.ask(method, request, *asked)).rows)
+            page = decode_present_rows(row_type, (await self.ask(method, request, *asked)).rows)
             found += page
             if len(page) < (size or limits.ROWS_PER_PAGE):
                 return found
@@ -243,9 +243,9 @@ class Reader:
             ConnectionFailed: No node responded for `deadline_s` seconds.
             AccessDenied, ProtocolError: A node rejected the request itself.
         """
-        return Paged(self._watched(request, key, deadline_s))
+        return Paged(self._watch_pages(request, key, deadline_s))
 
-    async def _watched(
+    async def _watch_pages(
         self, request: ledger_pb2.WatchRequest, key: SigningKey, deadline_s: float
     ) -> AsyncGenerator[tuple[HistoryRecord, ...], None]:
         loop = asyncio.get_running_loop()
@@ -255,7 +255,7 @@ class Reader:
             node = self._pool.target
             try:
                 await node.connect(limits.CONNECT_TIMEOUT_S)
-                async for answer in self._follow(node, request, key):
+                async for answer in self._stream_from_node(node, request, key):
                     failing_since_s, backoff = None, Backoff(self._environment.jitter)
                     if records := decode_records(answer, with_conts=request.with_conts):
                         yield records
@@ -267,21 +267,21 @@ class Reader:
                 failure = rpc_error(error, node.address)
                 if isinstance(failure, AccessDenied | ProtocolError):
                     raise failure from error
-            self._pool.failed(node)
+            self._pool.on_failure(node)
             failing_since_s = failing_since_s or loop.time()
             delay_s = backoff.next_delay_s()
             if loop.time() + delay_s - failing_since_s >= deadline_s:
                 raise failure
             await asyncio.sleep(delay_s)
 
-    async def _follow(
+    async def _stream_from_node(
         self, node: Node, request: ledger_pb2.WatchRequest, key: SigningKey
     ) -> AsyncIterator[ledger_pb2.WatchResponse]:
         """Yields one node's responses to a history subscription, until the stream ends or goes
         silent.
         """
         sent = request.SerializeToString()
-        call = node.follow(WATCH, sent, self._token(WATCH.path, sent, key))
+        call = node.follow(WATCH, sent, self._read_token(WATCH.path, sent, key))
         answers = aiter(call)
         try:
             while True:
@@ -291,7 +291,7 @@ class Reader:
         except StopAsyncIteration:
             return
         except TimeoutError:
-            self._pool.silent(node)
+            self._pool.on_unresponsive(node)
         finally:
             call.cancel()
 
@@ -303,7 +303,7 @@ class Reader:
         """
         request = envelope_request(stored.envelope_id, stored.principal)
         info = await self.envelope(request, key, self._attempt_timeout_s)
-        return None if info.presence is Presence.NOT_YET else meaning(info, stored)
+        return None if info.presence is Presence.NOT_YET else lookup_outcome(info, stored)
 
     async def status(
         self,
@@ -343,14 +343,14 @@ class Reader:
         node = self._pool.node(address)
         try:
             await node.connect(min(timeout_s, limits.CONNECT_TIMEOUT_S), patient=patient)
-            token = self._token(method.path, sent, key, now_ns)
+            token = self._read_token(method.path, sent, key, now_ns)
             return await node.ask(method, sent, token, timeout_s)
         except NotConnected as error:
             raise ConnectionFailed(f"{error}.", advice=error.advice) from error
         except grpc.aio.AioRpcError as error:
             raise rpc_error(error, address) from error
 
-    def _token(
+    def _read_token(
         self, path: str, request: bytes, key: SigningKey | None, now_ns: int | None = None
     ) -> bytes | None:
         if key is None:
@@ -370,7 +370,7 @@ class Reader:
         deadline_s: float,
     ) -> list[_Row | None]:
         rows: list[_Row | None] = []
-        for part in id_parts(ids):
+        for part in id_batches(ids):
             answer = await self.ask(method, request(ids=part), key, deadline_s)
             rows += decode_rows(row_type, answer.rows, len(part) // ID_BYTES)
         return rows
@@ -437,7 +437,7 @@ class Reader:
                 connect_s = min(max(left_s, 0.0), limits.CONNECT_TIMEOUT_S)
                 await node.connect(connect_s, patient=address is not None)
                 timeout_s = min(max(left_s, 0.001), attempt_s)
-                token = self._token(method.path, request, key)
+                token = self._read_token(method.path, request, key)
                 return await node.ask(method, request, token, timeout_s), node
             except NotConnected as error:
                 failure: TallystickError = connection_error(str(error), error.advice)
@@ -446,14 +446,14 @@ class Reader:
                 if isinstance(failure, AccessDenied | ProtocolError):
                     raise failure from error
             if address is None:
-                self._pool.failed(node)
+                self._pool.on_failure(node)
             delay_s = backoff.next_delay_s()
             if loop.time() + delay_s >= give_up_at:
                 raise failure
             await asyncio.sleep(delay_s)
 
 
-def id_parts(ids: Sequence[bytes], limit: int = limits.MAX_IDS_PER_READ) -> Iterator[bytes]:
+def id_batches(ids: Sequence[bytes], limit: int = limits.MAX_IDS_PER_READ) -> Iterator[bytes]:
     """Validates IDs and yields them concatenated, in batches of at most `limit`.
 
     Raises:
@@ -485,7 +485,7 @@ def decode_rows(row_type: type[_Row], rows: bytes, count: int) -> list[_Row | No
         raise ProtocolError(f"A node returned an invalid row: {error}") from error
 
 
-def all_rows(row_type: type[_Row], rows: bytes) -> list[_Row]:
+def decode_present_rows(row_type: type[_Row], rows: bytes) -> list[_Row]:
     """Decodes concatenated rows, skipping all-zero ones.
 
     Raises:
@@ -507,7 +507,7 @@ def decode_envelope(answer: ledger_pb2.GetEnvelopeResponse) -> EnvelopeInfo:
         raise ProtocolError(f"Invalid envelope response from a node: {error}") from error
 
 
-def meaning(info: EnvelopeInfo, stored: Sendable) -> Receipt | TallystickError:
+def lookup_outcome(info: EnvelopeInfo, stored: Sendable) -> Receipt | TallystickError:
     """Converts a conclusive envelope lookup to the receipt or error for the envelope `stored`."""
     outcome = info.receipt or info.refusal
     if outcome is None:

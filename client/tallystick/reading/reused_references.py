@@ -53,12 +53,12 @@ class RepeatedReference:
     uses: tuple[ReferenceUse, ...]
 
 
-def wanted_uses(since_ns: int, until_ns: int) -> HistoryFilter:
+def reference_filter(since_ns: int, until_ns: int) -> HistoryFilter:
     """Returns a history filter for executed records that can have an idempotency key."""
     return HistoryFilter(KINDS, Outcome.EXECUTED, since_ns=since_ns, until_ns=until_ns)
 
 
-class Uses:
+class ReferenceUses:
     """Groups the records of one owner's accounts by reference, to find duplicates."""
 
     def __init__(self, accounts: Collection[AccountId]) -> None:
@@ -82,7 +82,7 @@ class Uses:
             bool(getattr(content, "unique", False)),
             account,
         )
-        user = _user(record, content)
+        user = _signer_subject_id(record, content)
         key = (b"" if user in self._accounts else user, content.GROUP, reference)
         self._found.setdefault(key, {}).setdefault(record.sequence, use)
 
@@ -101,7 +101,7 @@ def _has_unique_use(uses: Iterable[ReferenceUse]) -> bool:
     return any(use.unique for use in uses)
 
 
-def _user(record: HistoryRecord, content: Record) -> bytes:
+def _signer_subject_id(record: HistoryRecord, content: Record) -> bytes:
     """Returns the ID of an account or unit that belongs to the record's signer."""
     if not content.ACCOUNTS:  # a REFUND names the record that it corrects
         return record.effects[0].debit_account if record.effects else b""

@@ -48,12 +48,12 @@ from tallystick.reading.read_requests import (
     Reader,
     decode_envelope,
     envelope_request,
-    meaning,
+    lookup_outcome,
 )
 from tallystick.results import Receipt
 from tallystick.transport.nodes import GET_ENVELOPE, GET_STATUS, Answer, NodePool, ReadMethod
-from tallystick.transport.submit_outcomes import Verdict, gist, is_done
-from tallystick.transport.unconfirmed_refusals import unsettled
+from tallystick.transport.submit_outcomes import Verdict, comparison_key, is_done
+from tallystick.transport.unconfirmed_refusals import as_outcome_unknown
 from tallystick_ledger.codes import Code
 from tallystick_ledger.encoding.envelope import HEADER
 from tallystick_ledger.ids import PrincipalId, PublicKey
@@ -70,7 +70,7 @@ _KEY_OVER: Final = (Code.KEY_REVOKED, Code.KEY_EXPIRED)
 
 
 @dataclass(frozen=True, slots=True)
-class _Question:
+class _OutcomeQuery:
     """A query for an envelope's outcome, with the key that signs the query and the envelope's
     expiry (0 if unknown).
     """
@@ -113,19 +113,19 @@ class Confirmer:
         earliest_ns = node_ns - limits.CLOCKS_DIFFER_NS
         return earliest_ns > self._clock_ns() and earliest_ns > self.time_ns
 
-    async def note_time(self, node_ns: int) -> None:
+    async def observe_time(self, node_ns: int) -> None:
         """Refreshes the confirmed log time if a node reports a later time and a refresh is due."""
         now_s = asyncio.get_running_loop().time()
         if self.is_news(node_ns) and now_s - self._asked_time_s >= limits.ASK_TIME_EVERY_S:
             self._asked_time_s = now_s
-            await self.ask_time()
+            await self.refresh_time()
 
-    async def ask_time(self) -> None:
+    async def refresh_time(self) -> None:
         """Advances `time_ns` to the log time that a majority of the nodes have reached."""
         said = await asyncio.gather(*map(self._log_time, self._pool.witnesses))
         self.time_ns = max(self.time_ns, sorted(said, reverse=True)[len(said) // 2])
 
-    async def same(
+    async def agreed_result(
         self,
         method: ReadMethod[Answer],
         request: Message,
@@ -162,7 +162,7 @@ class Confirmer:
                 task.cancel()
         return None
 
-    async def judge(
+    async def confirm_outcome(
         self, stored: Sendable, verdict: Verdict | None = None, source: str = ""
     ) -> Verdict | None:
         """Returns an envelope's confirmed outcome, or None if it is still undecided.
@@ -170,12 +170,12 @@ class Confirmer:
         `verdict` is the outcome, if any, that the node at address `source` reported.
         """
         if _is_late(verdict) and self._clock_ns() <= stored.valid_until_ns >= self.time_ns:
-            await self.ask_time()
-        said = await self._judge(stored, verdict, source)
+            await self.refresh_time()
+        said = await self._confirm_verdict(stored, verdict, source)
         is_behind = self._clock_ns() <= stored.valid_until_ns < self.time_ns
-        return self._ahead(stored) if _is_late(said) and is_behind else said
+        return self._clock_behind_error(stored) if _is_late(said) and is_behind else said
 
-    async def _judge(
+    async def _confirm_verdict(
         self, stored: Sendable, verdict: Verdict | None, source: str
     ) -> Verdict | None:
         signer = PublicKey(stored.envelope[_SIGNER])
@@ -185,25 +185,29 @@ class Confirmer:
             # lookup.
             key = self._signers.key_of(signer)
         else:
-            key = self._key(whose)
+            key = self._read_key(whose)
         if key is None or (verdict is not None and self._pool.is_lone):
             return verdict
         request = envelope_request(stored.envelope_id, whose)
-        question = _Question(request, key, stored.valid_until_ns)
+        question = _OutcomeQuery(request, key, stored.valid_until_ns)
         # An address from a hint may lead to one of the witnesses, which must not count twice.
-        heard = [gist(verdict)] if verdict is not None and source in self._pool.witnesses else []
+        heard = (
+            [comparison_key(verdict)]
+            if verdict is not None and source in self._pool.witnesses
+            else []
+        )
         others = [each for each in self._pool.witnesses if verdict is None or each != source]
         try:
-            async for info in self._answers(others, question):
-                said = meaning(info, stored)
+            async for info in self._lookup_responses(others, question):
+                said = lookup_outcome(info, stored)
                 is_undisputed = verdict is None and not heard and is_done(said)
-                if self._pool.is_lone or is_undisputed or gist(said) in heard:
+                if self._pool.is_lone or is_undisputed or comparison_key(said) in heard:
                     return said
-                heard.append(gist(said))
+                heard.append(comparison_key(said))
         except AccessDenied as error:
             return (
                 verdict
-                if verdict is None or _explains(error, verdict)
+                if verdict is None or _is_consistent(error, verdict)
                 else _as_unconfirmed(verdict, stored)
             )
         return None
@@ -223,16 +227,16 @@ class Confirmer:
         Raises:
             ConnectionFailed, AccessDenied, ProtocolError: The read failed.
         """
-        first = await self._first(request, key, deadline_s)
+        first = await self._first_lookup(request, key, deadline_s)
         now_ns = max(self._clock_ns(), self.time_ns)
         is_open = first.presence is Presence.NOT_YET and not 0 < valid_until_ns < now_ns
         is_good = first.receipt is not None and is_done(first.receipt)
         if is_open or is_good or request.options.stale or request.WhichOneof("by") != "key":
             return first
         heard: list[Hashable] = []
-        question = _Question(request, key, valid_until_ns)
-        async for info in self._answers(self._pool.witnesses, question):
-            said = info.presence, gist(info.receipt or info.refusal)
+        question = _OutcomeQuery(request, key, valid_until_ns)
+        async for info in self._lookup_responses(self._pool.witnesses, question):
+            said = info.presence, comparison_key(info.receipt or info.refusal)
             if self._pool.is_lone or said in heard:
                 return info
             heard.append(said)
@@ -240,7 +244,7 @@ class Confirmer:
             raise ConnectionFailed("No second node confirmed the envelope's outcome.")
         return EnvelopeInfo(Presence.NOT_YET)
 
-    async def _first(
+    async def _first_lookup(
         self, request: ledger_pb2.GetEnvelopeRequest, key: SigningKey, deadline_s: float
     ) -> EnvelopeInfo:
         """Looks up an envelope, trying the other nodes if the first rejects the request."""
@@ -249,10 +253,10 @@ class Confirmer:
         except (AccessDenied, ProtocolError):
             for address in () if self._pool.is_lone else self._pool.witnesses:
                 with suppress(TallystickError):
-                    return await self._look_up(address, _Question(request, key, 0))
+                    return await self._look_up(address, _OutcomeQuery(request, key, 0))
             raise
 
-    def _ahead(self, stored: Sendable) -> TooLate:
+    def _clock_behind_error(self, stored: Sendable) -> TooLate:
         """Returns a retryable `TooLate` error for an envelope that expired because the local clock
         is behind log time.
         """
@@ -269,7 +273,7 @@ class Confirmer:
         error.retryable = True
         return error
 
-    def _key(self, whose: PrincipalId | None) -> SigningKey | None:
+    def _read_key(self, whose: PrincipalId | None) -> SigningKey | None:
         """Returns a key that can read the principal's envelopes, or None."""
         if whose is None:
             return None
@@ -278,8 +282,8 @@ class Confirmer:
         except ConfigurationError:
             return None
 
-    async def _answers(
-        self, addresses: Sequence[str], question: _Question
+    async def _lookup_responses(
+        self, addresses: Sequence[str], question: _OutcomeQuery
     ) -> AsyncIterator[EnvelopeInfo]:
         """Yields each node's response to an envelope lookup, if it is conclusive.
 
@@ -309,7 +313,7 @@ class Confirmer:
         if denied is not None and not has_answer:
             raise denied
 
-    async def _look_up(self, address: str, question: _Question) -> EnvelopeInfo:
+    async def _look_up(self, address: str, question: _OutcomeQuery) -> EnvelopeInfo:
         ask = partial(
             self._reader.ask_once,
             address,
@@ -337,7 +341,7 @@ class Confirmer:
         return answer.log_time_ns
 
 
-def _explains(denied: AccessDenied, verdict: Verdict) -> bool:
+def _is_consistent(denied: AccessDenied, verdict: Verdict) -> bool:
     """Whether the first node's result can be trusted, given the reason that another node denied the
     confirming lookup.
 
@@ -355,7 +359,7 @@ def _explains(denied: AccessDenied, verdict: Verdict) -> bool:
 def _as_unconfirmed(verdict: Verdict, stored: Sendable) -> Verdict:
     """Converts an unconfirmed rejection to an `OutcomeUnknown` error."""
     error = verdict.error() if isinstance(verdict, Receipt) else verdict
-    return verdict if error is None else unsettled(error, stored)
+    return verdict if error is None else as_outcome_unknown(error, stored)
 
 
 def _is_late(verdict: Verdict | None) -> bool:

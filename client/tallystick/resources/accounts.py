@@ -82,7 +82,7 @@ class Accounts(Resource):
             AccountRefused: The account is already frozen or closed.
         """
         account = self._ids.account(account)
-        return await self._change(AccountOperation.FREEZE, account, signer, deadline_s)
+        return await self._change_status(AccountOperation.FREEZE, account, signer, deadline_s)
 
     async def unfreeze(
         self,
@@ -98,7 +98,7 @@ class Accounts(Resource):
             AccountRefused: The account is not frozen, or is closed.
         """
         account = self._ids.account(account)
-        return await self._change(AccountOperation.UNFREEZE, account, signer, deadline_s)
+        return await self._change_status(AccountOperation.UNFREEZE, account, signer, deadline_s)
 
     async def close(
         self,
@@ -114,7 +114,7 @@ class Accounts(Resource):
             AccountRefused: The account is already closed, or is not empty.
         """
         account = self._ids.account(account)
-        return await self._change(AccountOperation.CLOSE, account, signer, deadline_s)
+        return await self._change_status(AccountOperation.CLOSE, account, signer, deadline_s)
 
     async def suspend(
         self,
@@ -155,7 +155,7 @@ class Accounts(Resource):
         record = build(Suspend, SuspendOperation.RESUME, self._ids.account(account), reference)
         return await self._connection.send(record, signer, deadline_s)
 
-    async def _change(
+    async def _change_status(
         self,
         operation: AccountOperation,
         account: AccountId,
@@ -208,7 +208,7 @@ class Accounts(Resource):
         """
         options = ledger_pb2.ReadOptions(stale=stale, at_least_sequence=at_least_sequence)
         ids = self._ids.accounts(accounts)
-        asking = self._connection.asking(signer, deadline_s)
+        asking = self._connection.read_context(signer, deadline_s)
         return await self._connection.reader.accounts(ids, options, *asking)
 
     async def balance(

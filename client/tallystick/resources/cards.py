@@ -22,7 +22,7 @@ from tallystick.prices.errors import Unpriced, UnpricedReason
 from tallystick.prices.price_lines import STANDARD
 from tallystick.prices.usage import Usage, parse_usage
 from tallystick.reading.price_comparison import WITHDRAWN, ListedCard, Listing, offers_of
-from tallystick.reading.read_requests import all_rows
+from tallystick.reading.read_requests import decode_present_rows
 from tallystick.resources.base import Resource
 from tallystick.resources.names import Names
 from tallystick.results import Created
@@ -80,7 +80,7 @@ class Cards(Resource):
         )
         while True:
             answer = await self._connection.ask(LIST_CARDS, request, signer, deadline_s)
-            found += all_rows(CardRow, answer.rows)
+            found += decode_present_rows(CardRow, answer.rows)
             request.page_token = answer.page_token
             if not answer.page_token:
                 return found
@@ -154,7 +154,7 @@ class Cards(Resource):
         """
         whose = self._ids.principal(owner)
         kept, at_ns = self._connection.kept_cards, self._connection.time_in(0)
-        found = kept.in_force(whose, model, self._connection.environment.now_ns())
+        found = kept.current_card(whose, model, self._connection.environment.now_ns())
         if found is not None and found.row.is_effective(at_ns):
             return found
         ids = [NameId(model)] if isinstance(model, bytes) else []
@@ -173,8 +173,8 @@ class Cards(Resource):
             text = model if isinstance(model, str) else model.hex()
             raise Unpriced(whose.hex(), text, "a request", UnpricedReason.NO_CARD)
         newest = max(selling, key=lambda each: each[0].effective_from_ns)
-        (listed,) = await self._catalogue.listed([newest], signer, deadline_s)
-        kept.sells(whose, model, (newest[0].card, newest[1]))
+        (listed,) = await self._catalogue.load_listings([newest], signer, deadline_s)
+        kept.set_current_card(whose, model, (newest[0].card, newest[1]))
         return listed
 
     async def compare(
@@ -211,7 +211,7 @@ class Cards(Resource):
         counted = parse_usage(usage) if isinstance(usage, str) else usage
         moment_ns = self._connection.environment.now_ns() if at_ns is None else at_ns
         texts = {each for each in providers if isinstance(each, str)}
-        owners, unknown = await self._owners(providers, signer, deadline_s)
+        owners, unknown = await self._resolve_owners(providers, signer, deadline_s)
         ids: list[NameId | None] = [None]
         if models:
             named = await self._names.find(
@@ -225,7 +225,7 @@ class Cards(Resource):
             for row in await self(owner=owner, model=model, signer=signer, deadline_s=deadline_s)
             if row.is_published and not 0 < row.superseded_from_ns <= moment_ns
         }
-        listed = await self._catalogue.listed(list(wanted.values()), signer, deadline_s)
+        listed = await self._catalogue.load_listings(list(wanted.values()), signer, deadline_s)
         fitting = [
             card
             for card in listed
@@ -234,7 +234,7 @@ class Cards(Resource):
         found = offers_of(fitting, counted, moment_ns, models=models, tier=tier, region=region)
         return replace(found, unknown=unknown)
 
-    async def _owners(
+    async def _resolve_owners(
         self,
         providers: Sequence[str | PrincipalId],
         signer: Signer | SigningKey | None,
@@ -318,22 +318,22 @@ class Cards(Resource):
             card's ID and the number of lines added.
             """
             card, begins_ns = CardId(draft.next_id()), self._connection.time_in(effective_in_s)
-            own = _of(card, lines)
-            draft.add(replace(wanted, effective_from_ns=begins_ns, lines_root=_root(own)))
+            own = _lines_for_card(card, lines)
+            draft.add(replace(wanted, effective_from_ns=begins_ns, lines_root=_lines_root(own)))
             done = len(own) if is_whole else (MAX_RECORDS - draft.record_count) // _RECORDS_A_LINE
             _add_all(draft, own[:done])
             if is_whole:
                 draft.add(build(CardPublish, card))
             return card, done
 
-        begun = None if is_whole else await self._begun(wanted, lines, signer, deadline_s)
+        begun = None if is_whole else await self._find_unfinished(wanted, lines, signer, deadline_s)
         if begun is None:
             made, receipt = await self._connection.make(begin, signer, deadline_s, atomic=True)
             if is_whole:
                 return Created(made[0], receipt)
             begun = made
         card, done = begun
-        rest = [*_of(card, lines[done:]), build(CardPublish, card)]
+        rest = [*_lines_for_card(card, lines[done:]), build(CardPublish, card)]
         _, receipt = await self._connection.make(
             partial(_add_all, records=rest), signer, deadline_s, atomic=True
         )
@@ -414,11 +414,11 @@ class Cards(Resource):
             said = (row.unit, row.line_count, row.length_meters)
             if not (row.is_published and is_in_force) or said != (unit, len(lines), meters):
                 continue
-            if _root(_of(row.card, lines)) == row.lines_root:
+            if _lines_root(_lines_for_card(row.card, lines)) == row.lines_root:
                 return row
         return None
 
-    async def _begun(
+    async def _find_unfinished(
         self, wanted: Card, lines: Sequence[Price], signer: Signer | None, deadline_s: float | None
     ) -> tuple[CardId, int] | None:
         """Finds a matching rate card whose publication was left unfinished, and returns its ID and
@@ -437,17 +437,17 @@ class Cards(Resource):
             in_time = row.effective_from_ns >= self._connection.time_in(DEFAULT_NOTICE_S * 3 / 4)
             if row.is_published or not is_alike or not in_time:
                 continue
-            if _root(_of(row.card, lines)) == row.lines_root:
+            if _lines_root(_lines_for_card(row.card, lines)) == row.lines_root:
                 there = await self._catalogue.lines(row.card, None, signer, deadline_s)
                 return row.card, len(there)
         return None
 
 
-def _of(card: CardId, lines: Sequence[Price]) -> list[Price]:
+def _lines_for_card(card: CardId, lines: Sequence[Price]) -> list[Price]:
     return [build(replace, line, card=card) for line in lines]
 
 
-def _root(lines: Sequence[Price]) -> bytes:
+def _lines_root(lines: Sequence[Price]) -> bytes:
     return root_of_hashes(line.leaf_hash for line in lines)
 
 

@@ -273,7 +273,7 @@ class Channels(Resource):
         wanted = list(last.values())
 
         def fill(draft: Draft, part: slice) -> None:
-            draft.add_encoded(_records(wanted[part]))
+            draft.add_encoded(_encode_vouchers(wanted[part]))
 
         receipts = await self._connection.send_many(len(wanted), fill, signer, deadline_s)
         return [
@@ -320,7 +320,7 @@ class Channels(Resource):
         """
         options = ledger_pb2.ReadOptions(stale=stale, at_least_sequence=at_least_sequence)
         ids = [self._ids.plain(ChannelId, channel) for channel in channels]
-        asking = self._connection.asking(signer, deadline_s)
+        asking = self._connection.read_context(signer, deadline_s)
         return await self._connection.reader.channels(ids, options, *asking)
 
     def _require_of_ledger(self, voucher: Voucher) -> None:
@@ -341,7 +341,7 @@ def id_in(error: OutcomeUnknown, ledger_id: LedgerId, *, add_key: bool) -> Chann
     return ChannelId(object_id(ledger_id, error.principal, error.envelope_id, int(add_key)))
 
 
-def _records(vouchers: list[Voucher]) -> bytes:
+def _encode_vouchers(vouchers: list[Voucher]) -> bytes:
     return bulk.vouchers(
         b"".join(voucher.channel for voucher in vouchers),
         [voucher.cumulative for voucher in vouchers],

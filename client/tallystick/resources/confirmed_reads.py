@@ -85,7 +85,7 @@ class Confirmed(Resource):
             if receipt is None or sequence >= receipt.sequence + receipt.record_count:
                 request = envelope_request(sequence, None)
                 said = await agreed(
-                    self._connection, GET_ENVELOPE, request, _placed, signer, deadline_s
+                    self._connection, GET_ENVELOPE, request, _comparison_key, signer, deadline_s
                 )
                 info = decode_envelope(ledger_pb2.GetEnvelopeResponse.FromString(said))
                 envelope, receipt = info.envelope, info.receipt
@@ -106,9 +106,9 @@ async def agreed(
     deadline_s: float | None,
 ) -> _Fact:
     """Repeats a read until two nodes return the same result, and returns it."""
-    key, within_s = connection.asking(signer, deadline_s)
+    key, within_s = connection.read_context(signer, deadline_s)
     time, backoff = TimeLeft(within_s), Backoff(connection.environment.jitter)
-    while (fact := await connection.witnesses.same(method, request, key, read)) is None:
+    while (fact := await connection.confirmer.agreed_result(method, request, key, read)) is None:
         if time.is_over:
             raise ConnectionFailed("No two nodes returned the same response.")
         # Raises the underlying error if no node responds or the key is rejected.
@@ -117,7 +117,7 @@ async def agreed(
     return fact
 
 
-def _placed(answer: ledger_pb2.GetEnvelopeResponse) -> bytes:
+def _comparison_key(answer: ledger_pb2.GetEnvelopeResponse) -> bytes:
     """Serializes a lookup response for comparison, without `next_sequence`, which varies between
     nodes.
     """

@@ -12,9 +12,9 @@ from tallystick import limits
 from tallystick.errors import InvalidArgument
 from tallystick.keys.keyfile import Signer
 from tallystick.reading.history import HistoryFilter, HistoryRecord, RecordPage, decode_page
-from tallystick.reading.ledger_records import makers, parts_of, with_made
+from tallystick.reading.ledger_records import creator_keys, record_pages, with_created_id
 from tallystick.reading.pagination import Paged
-from tallystick.reading.reused_references import RepeatedReference, Uses, wanted_uses
+from tallystick.reading.reused_references import ReferenceUses, RepeatedReference, reference_filter
 from tallystick.resources.base import Resource
 from tallystick.resources.rows import Rows
 from tallystick.transport.nodes import GET_BLOCKS, LIST_RECORDS
@@ -117,7 +117,7 @@ class History(Resource):
         if not 1 <= page_size <= limits.MAX_PAGE_RECORDS:
             raise InvalidArgument(f"page_size must be from 1 to {limits.MAX_PAGE_RECORDS}.")
         request = ledger_pb2.ListRecordsRequest(
-            account=_checked(account),
+            account=_validate_account(account),
             filter=(wanted or HistoryFilter()).message(),
             oldest_first=oldest_first,
             page_size=page_size,
@@ -151,9 +151,9 @@ class History(Resource):
             ConnectionFailed, ProtocolError: The read failed.
             InvalidArgument: `from_sequence` is less than 1.
         """
-        return Paged(self._parts_of_ledger(from_sequence, signer, deadline_s))
+        return Paged(self._ledger_pages(from_sequence, signer, deadline_s))
 
-    async def _parts_of_ledger(
+    async def _ledger_pages(
         self, from_sequence: int, signer: Signer | SigningKey | None, deadline_s: float | None
     ) -> AsyncGenerator[Sequence[HistoryRecord], None]:
         if from_sequence < 1:
@@ -165,16 +165,16 @@ class History(Resource):
             answer = await self._connection.ask(GET_BLOCKS, request, signer, deadline_s)
             if not answer.blocks:
                 return
-            for behind, records in parts_of(answer.blocks):
+            for behind, records in record_pages(answer.blocks):
                 next_sequence = behind
-                unknown = makers(records, principals)
+                unknown = creator_keys(records, principals)
                 accounts = await rows.get(
                     AccountRow, [*unknown.values()], signer=signer, deadline_s=deadline_s
                 )
                 owners = [None if row is None else row.owner for row in accounts]
                 principals |= zip(unknown, owners, strict=True)
                 yield [
-                    with_made(record, ledger_id, principals)
+                    with_created_id(record, ledger_id, principals)
                     for record in records
                     if record.sequence >= from_sequence
                 ]
@@ -205,7 +205,7 @@ class History(Resource):
             AccessDenied, ProtocolError, ConnectionFailed, InvalidArgument: See `page`.
         """
         found = [self._ids.account(account) for account in accounts]
-        uses, part = Uses(found), wanted_uses(since_ns, until_ns)
+        uses, part = ReferenceUses(found), reference_filter(since_ns, until_ns)
         for account in found:
             size = limits.MAX_PAGE_RECORDS
             async for record in self(
@@ -242,7 +242,7 @@ class History(Resource):
         """
         account = self._ids.account(account)
         request = ledger_pb2.WatchRequest(
-            account=_checked(account),
+            account=_validate_account(account),
             filter=(wanted or HistoryFilter()).message(),
             from_sequence=from_sequence,
             with_conts=with_conts,
@@ -252,7 +252,7 @@ class History(Resource):
         )
 
 
-def _checked(account: AccountId) -> AccountId:
+def _validate_account(account: AccountId) -> AccountId:
     if len(account) != ID_BYTES:
         raise InvalidArgument(f"Invalid account id: {account.hex()}. Expected 16 bytes.")
     return account

@@ -26,7 +26,7 @@ from functools import partial
 from typing import Final
 
 from tallystick import limits
-from tallystick.base.blocking_calls import Blocking, awaited, call, run, waits
+from tallystick.base.blocking_calls import Blocking, as_coroutine, call_in_thread, run, waits
 from tallystick.base.connection import Connection
 from tallystick.base.rate_card_reader import CardReader
 from tallystick.building.draft import Draft, build, require_amount
@@ -170,7 +170,7 @@ class Holds(Resource):
         payer_account = self._ids.account(payer_account)
         payee_account = self._ids.account(payee_account)
         life_s = expires_in_s if expires_at_ns is None else None
-        pin = partial(self._pin, life_s, note_id)
+        pin = partial(self._add_reserve, life_s, note_id)
         record = build(
             Reserve,
             payer_account,
@@ -217,7 +217,7 @@ class Holds(Resource):
             hold.sized_by(sizing, worst.maximum)
             return hold
 
-    def _pin(
+    def _add_reserve(
         self,
         life_s: float | None,
         note_id: Callable[[HoldId], None] | None,
@@ -449,7 +449,7 @@ class Holds(Resource):
                     f"hold {hold.hex()} is priced by a quote; pass that quote as quote=..."
                 )
             signed = quote.signed
-        card = await self._catalogue.card_of(
+        card = await self._catalogue.card_for_model(
             terms.card, terms.model, signer, deadline_s, quote=signed
         )
         served = card.served(terms.model, counted, *place)
@@ -500,7 +500,7 @@ class Holds(Resource):
         """
         options = ledger_pb2.ReadOptions(stale=stale, at_least_sequence=at_least_sequence)
         ids = [self._ids.plain(HoldId, hold) for hold in holds]
-        asking = self._connection.asking(signer, deadline_s)
+        asking = self._connection.read_context(signer, deadline_s)
         return await self._connection.reader.holds(ids, options, *asking)
 
     async def list_open(
@@ -584,12 +584,12 @@ class BlockingHolds(Blocking[Holds]):
         """
 
         async def asked(hold: HoldId, amount: int) -> None:
-            await call(partial(ask_payer, hold, amount))
+            await call_in_thread(partial(ask_payer, hold, amount))
 
         taken_up = self._twin.serve(
             hold, ceiling, sizing=sizing, ask_payer=asked, signer=signer, deadline_s=deadline_s
         )
-        return BlockingHold(run(awaited(taken_up)))
+        return BlockingHold(run(as_coroutine(taken_up)))
 
     extend = waits(Holds.extend)
     capture = waits(Holds.capture)

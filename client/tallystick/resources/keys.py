@@ -12,7 +12,7 @@ from dataclasses import replace
 
 from tallystick.building.draft import build
 from tallystick.keys.keyfile import Signer
-from tallystick.reading.read_requests import all_rows
+from tallystick.reading.read_requests import decode_present_rows
 from tallystick.resources.base import Resource
 from tallystick.results import Receipt
 from tallystick.texts.id_resolution import Party
@@ -59,11 +59,11 @@ class Keys(Resource):
         Raises:
             ConnectionFailed, AccessDenied, ProtocolError: The read failed.
         """
-        whose = self._connection.whose(principal, signer)
+        whose = self._connection.principal_id(principal, signer)
         options = ledger_pb2.ReadOptions(stale=stale, at_least_sequence=at_least_sequence)
         request = ledger_pb2.GetKeysRequest(principal=whose, options=options)
         answer = await self._connection.ask(GET_KEYS, request, signer, deadline_s, whose)
-        rows = all_rows(KeyRow, answer.rows)
+        rows = decode_present_rows(KeyRow, answer.rows)
         if at is None:
             return rows
         return [_as_of(row, at) for row in rows if row.registered_at <= at]
@@ -312,7 +312,7 @@ class Keys(Resource):
             ConnectionFailed, AccessDenied, ProtocolError: The read failed.
         """
         options = ledger_pb2.ReadOptions(stale=stale, at_least_sequence=at_least_sequence)
-        answer = await self._connection.bounds(principal, options, signer, deadline_s)
+        answer = await self._connection.spending_limits(principal, options, signer, deadline_s)
         return next(iter(answer.recoveries), None)
 
 

@@ -49,24 +49,24 @@ class LimitOf:
 
         For a METER key, the limit applies to refunds, except under rules version 1.
         """
-        return cls._of(LimitTarget.KEY, public_key)
+        return cls._for_target(LimitTarget.KEY, public_key)
 
     @classmethod
     def account(cls, account: AccountId | str) -> Self:
         """Applies the limit to the spending from one account."""
-        return cls._of(LimitTarget.ACCOUNT, account)
+        return cls._for_target(LimitTarget.ACCOUNT, account)
 
     @classmethod
     def principal(cls, principal: PrincipalId | str) -> Self:
         """Applies the limit to a principal's total spending in a unit."""
-        return cls._of(LimitTarget.PRINCIPAL, principal)
+        return cls._for_target(LimitTarget.PRINCIPAL, principal)
 
     @classmethod
     def payee(cls, payer_account: AccountId | str, payee_account: AccountId | str) -> Self:
         """Applies the limit to the funds of one account that are on hold for one payee. The limit's
         window must be HELD.
         """
-        return cls._of(LimitTarget.PAYEE, payer_account, payee_account)
+        return cls._for_target(LimitTarget.PAYEE, payer_account, payee_account)
 
     def resolve(self, ids: NamedIds) -> Self:
         """Returns a copy with address book names resolved to IDs.
@@ -85,7 +85,7 @@ class LimitOf:
         return type(self)(self.target, _subject(self.target, found))
 
     @classmethod
-    def _of(cls, target: LimitTarget, *named: bytes | str) -> Self:
+    def _for_target(cls, target: LimitTarget, *named: bytes | str) -> Self:
         ids = [each for each in named if isinstance(each, bytes)]
         if len(ids) == len(named):
             return cls(target, _subject(target, ids))
@@ -120,7 +120,7 @@ class Limits(Resource):
             ConnectionFailed, AccessDenied, ProtocolError: The read failed.
         """
         options = ledger_pb2.ReadOptions(stale=stale, at_least_sequence=at_least_sequence)
-        answer = await self._connection.bounds(principal, options, signer, deadline_s)
+        answer = await self._connection.spending_limits(principal, options, signer, deadline_s)
         return answer.limits
 
     async def set(

@@ -67,9 +67,9 @@ class Listing(Resource, Generic[_Item]):
         Raises:
             ConnectionFailed, AccessDenied, ProtocolError: The read failed.
         """
-        whose = self._connection.whose(principal, signer)
+        whose = self._connection.principal_id(principal, signer)
         options = ledger_pb2.ReadOptions(stale=stale, at_least_sequence=at_least_sequence)
-        asking = self._connection.asking(signer, deadline_s, whose)
+        asking = self._connection.read_context(signer, deadline_s, whose)
         kind, method, request = self._read
         (key, *_), size = kind.LAYOUT.fields, self._rows_per_page()
 

@@ -14,7 +14,7 @@ from tallystick.building.draft import Draft, build
 from tallystick.errors import ProtocolError
 from tallystick.keys.keyfile import Signer
 from tallystick.reading.price_comparison import RegisteredName
-from tallystick.reading.read_requests import id_parts
+from tallystick.reading.read_requests import id_batches
 from tallystick.resources.base import Resource
 from tallystick.results import Created
 from tallystick.texts.id_resolution import Party
@@ -81,7 +81,7 @@ class Names(Resource):
         """Retrieves names by ID, omitting any that are not registered."""
         found: dict[NameId, RegisteredName] = {}
         ids = [self._ids.plain(NameId, name) for name in names]
-        for part in id_parts(ids, limits.MAX_NAMES_PER_READ):
+        for part in id_batches(ids, limits.MAX_NAMES_PER_READ):
             request = ledger_pb2.GetNamesRequest(ids=part)
             answer = await self._connection.ask(GET_NAMES, request, signer, deadline_s)
             found |= {each.id: each for each in _decode_names(answer.names)}

@@ -228,7 +228,7 @@ class Netting(Resource):
         request = ledger_pb2.GetNettingRequest(
             unit=unit, account=account or b"", options=ledger_pb2.ReadOptions(stale=stale)
         )
-        asking = self._connection.asking(signer, deadline_s)
+        asking = self._connection.read_context(signer, deadline_s)
         return await self._connection.reader.netting(request, *asking)
 
     async def _require(

@@ -133,7 +133,7 @@ class Payments(Resource):
             RecordRefused: `atomic` is set and a transfer was rejected. The subclass gives the
                 reason.
         """
-        debits, credits_ = self._joined(debit_accounts), self._joined(credit_accounts)
+        debits, credits_ = self._concat_ids(debit_accounts), self._concat_ids(credit_accounts)
         count = len(amounts)
         if len(debits) != count * ID_BYTES or len(credits_) != count * ID_BYTES:
             raise InvalidArgument(
@@ -149,7 +149,7 @@ class Payments(Resource):
         receipts = await self._connection.send_many(count, fill, signer, deadline_s, atomic=atomic)
         return [receipt.require_ok() for receipt in receipts] if atomic else receipts
 
-    def _joined(self, accounts: Sequence[AccountId | str] | bytes) -> bytes:
+    def _concat_ids(self, accounts: Sequence[AccountId | str] | bytes) -> bytes:
         return accounts if isinstance(accounts, bytes) else b"".join(self._ids.accounts(accounts))
 
     async def exchange(

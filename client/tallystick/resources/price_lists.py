@@ -127,7 +127,7 @@ class PriceLists(Resource):
                 advice="If they are right, pass doubtful=True.",
             )
         wanted = [card, *(book.later(card, chosen) if later else ())]
-        cards = [_in_unit(each, symbol, exponent, rate) for each in wanted]
+        cards = [_convert_to_unit(each, symbol, exponent, rate) for each in wanted]
         old = self._ids.plain(CardId, supersedes)
         parts = parts_of(cards[0], chosen, LINES_PER_ENVELOPE)
         if old != NO_CARD and len(parts) > 1:
@@ -173,7 +173,7 @@ class _Publisher:
         """
         models = [model for part in parts for model in part]
         wanted = {name for card in cards for name in names_wanted(card, models)}
-        marks = await self._marks()
+        marks = await self._marker_meters()
         found = await Names(self.connection).ensure(
             [*sorted(wanted), (NameKind.PROVIDER, self.sold_as), *marks],
             of=names_from,
@@ -227,7 +227,7 @@ class _Publisher:
                 )
             from_ns = there.effective_from_ns
             return PublishedCard(there.card, models, count, from_ns, False, there.supersedes)
-        old, beside = await self._replaced({line.model for line in card.lines}, begins_ns)
+        old, beside = await self._superseded_cards({line.model for line in card.lines}, begins_ns)
         created = await self._cards.publish(
             self.unit,
             card.lines,
@@ -241,13 +241,13 @@ class _Publisher:
         begins_at_ns = 0 if row is None else row.effective_from_ns
         return PublishedCard(created.id, models, count, begins_at_ns, True, old, beside)
 
-    async def _replaced(
+    async def _superseded_cards(
         self, priced: set[NameId], begins_ns: TimestampNs
     ) -> tuple[CardId, list[ListedCard]]:
         """Returns the rate card that the new card supersedes, and other cards that price the same
         models.
         """
-        own = await self._in_force(begins_ns)
+        own = await self._effective_cards(begins_ns)
         same = [card for card in own if priced & set(card.models)]
         if self.supersedes != NO_CARD:
             return self.supersedes, [each for each in same if each.row.card != self.supersedes]
@@ -264,7 +264,7 @@ class _Publisher:
         rest = [card for card in same if card is not ended]
         return NO_CARD if ended is None else ended.row.card, rest
 
-    async def _in_force(self, at_ns: TimestampNs) -> list[ListedCard]:
+    async def _effective_cards(self, at_ns: TimestampNs) -> list[ListedCard]:
         """Returns the signer's rate cards in this unit that have not been superseded as of `at_ns`,
         newest first.
         """
@@ -284,7 +284,7 @@ class _Publisher:
         ]
         return [card for card in listed if card is not None]
 
-    async def _marks(self) -> list[tuple[NameKind, str]]:
+    async def _marker_meters(self) -> list[tuple[NameKind, str]]:
         """Returns the extra meter that marks which of its owner's provider names a rate card is
         sold under, if one is needed.
 
@@ -338,7 +338,7 @@ def doubts_about(book: PriceCatalog, card: Card, models: Sequence[str]) -> list[
     ]
 
 
-def _in_unit(card: Card, unit: str, exponent: int, rate: str) -> Card:
+def _convert_to_unit(card: Card, unit: str, exponent: int, rate: str) -> Card:
     """Converts a card's prices to `unit` at the exchange rate `rate`, if given.
 
     Raises:

@@ -74,7 +74,7 @@ class Customer:
         Raises:
             ConfigurationError: Onboarding is missing or incomplete, or a file is corrupt.
         """
-        home = _Home(Path(directory))
+        home = _CustomerDirectory(Path(directory))
         noted = home.read()
         if _ACCOUNT not in noted or {_REGISTER, _OPEN} & noted.keys():
             raise ConfigurationError(
@@ -165,11 +165,13 @@ class Principals(Resource):
         unit = self._ids.unit(unit)
         limit = None if daily_limit is None else require_amount(daily_limit)
         operator = self._connection.signers.default if signer is None else signer
-        home = _Home(Path(directory))
+        home = _CustomerDirectory(Path(directory))
         renewed: set[str] = set()
         while True:
-            noted = home.noted(
-                lambda noted: self._seal(home, noted, unit, limit, operator, principal_type)
+            noted = home.update_state(
+                lambda noted: self._prepare_envelopes(
+                    home, noted, unit, limit, operator, principal_type
+                )
             )
             principal = PrincipalId(bytes.fromhex(noted[_PRINCIPAL]))
             step = next((each for each in (_REGISTER, _OPEN) if each in noted), None)
@@ -188,19 +190,19 @@ class Principals(Resource):
                 )
                 receipt.require_ok()
             except TooLate:  # it changed nothing and never will
-                home.forget(step, sealed)
+                home.discard_step(step, sealed)
                 if step in renewed:  # a fresh envelope also expired, so the local clock is wrong
                     raise
                 renewed.add(step)
             except RecordRefused:
-                home.forget(step, sealed)
+                home.discard_step(step, sealed)
                 raise
             else:
                 home.done(step, sealed)
 
-    def _seal(
+    def _prepare_envelopes(
         self,
-        home: "_Home",
+        home: "_CustomerDirectory",
         noted: dict[str, str],
         unit: UnitId,
         limit: int | None,
@@ -242,7 +244,7 @@ def _add_spend_key(draft: Draft, spend: KeyFile, unit: UnitId, limit: int | None
         draft.add(build(Limit, LimitTarget.KEY, LimitWindow.DAY, of, unit, limit, utc))
 
 
-class _Home:
+class _CustomerDirectory:
     """A customer's directory, with its key files and onboarding state.
 
     Several processes can safely onboard the same customer concurrently.
@@ -252,7 +254,7 @@ class _Home:
         self.path = path
         self._file = path / CUSTOMER_FILE
 
-    def noted(self, complete: Callable[[dict[str, str]], dict[str, str]]) -> dict[str, str]:
+    def update_state(self, complete: Callable[[dict[str, str]], dict[str, str]]) -> dict[str, str]:
         """Applies the function `complete` to the saved onboarding state under a file lock, and
         returns the new state.
         """
@@ -268,14 +270,14 @@ class _Home:
 
     def done(self, step: str, sealed: bytes) -> None:
         """Removes the envelope of a completed onboarding step from the saved state."""
-        self._change(step, sealed, (step,))
+        self._update_step(step, sealed, (step,))
 
-    def forget(self, step: str, sealed: bytes) -> None:
+    def discard_step(self, step: str, sealed: bytes) -> None:
         """Discards a failed onboarding step, so that the next attempt signs a new envelope."""
         gone = (_PRINCIPAL, _REGISTER, _ACCOUNT, _OPEN) if step == _REGISTER else (_ACCOUNT, _OPEN)
-        self._change(step, sealed, gone)
+        self._update_step(step, sealed, gone)
 
-    def _change(self, step: str, sealed: bytes, gone: tuple[str, ...]) -> None:
+    def _update_step(self, step: str, sealed: bytes, gone: tuple[str, ...]) -> None:
         with locked(self._file):
             noted = self.read()
             if noted.get(step) == sealed.hex():  # otherwise another process has moved on

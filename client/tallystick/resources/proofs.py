@@ -104,7 +104,7 @@ class Proofs(Resource):
                 f"A node returned the receipt of a different record, {receipt.sequence}."
             )
         within_s = self._connection.within_s(deadline_s)
-        note = await self._cosigned(receipt.checkpoint, history, quorum, within_s)
+        note = await self._collect_signatures(receipt.checkpoint, history, quorum, within_s)
         return receipt.with_checkpoint(note)
 
     async def checkpoint(
@@ -135,15 +135,15 @@ class Proofs(Resource):
         self._known_genesis()
         within_s = self._connection.within_s(deadline_s)
         history = await self._connection.members.refresh()
-        old = None if since is None else _seen(since, history)
+        old = None if since is None else _verify_note(since, history)
         request = ledger_pb2.GetCheckpointRequest(old_size=0 if old is None else old.size)
         answer = await self._connection.reader.ask(GET_CHECKPOINT, request, None, within_s)
         note, new = _read(answer, history)
         if since is not None and old is not None and not _extends(new, old, answer.consistency):
             if answer.restorations:
-                await self._explain(since, old, answer, within_s)
+                await self._raise_if_restored(since, old, answer, within_s)
             await self._raise_fork(since, old, within_s)
-        return await self._cosigned(note, history, quorum, within_s)
+        return await self._collect_signatures(note, history, quorum, within_s)
 
     async def restorations(
         self, *, quorum: int = 1, deadline_s: float | None = None
@@ -162,10 +162,10 @@ class Proofs(Resource):
             ConfigurationError: The client was not given the genesis.
         """
         genesis, shown = self._known_genesis(), Counter[tuple[str, ...]]()
-        async with aclosing(self._each(0, deadline_s)) as answers:
+        async with aclosing(self._query_all_nodes(0, deadline_s)) as answers:
             async for answer in answers:
                 with suppress(ProtocolError):
-                    notes, _ = _decisions(answer, genesis)
+                    notes, _ = _restore_decisions(answer, genesis)
                     texts = tuple(note.text for note in notes)
                     shown[texts] += 1
                     if shown[texts] >= quorum:
@@ -207,12 +207,12 @@ class Proofs(Resource):
             size: The tree size in envelopes, which must be at a block boundary.
             deadline_s: Timeout in seconds for each node.
         """
-        async with aclosing(self._each(size, deadline_s)) as answers:
+        async with aclosing(self._query_all_nodes(size, deadline_s)) as answers:
             async for answer in answers:
                 with suppress(ProofError, UnicodeDecodeError):
                     yield Note.parse(answer.note.decode())
 
-    async def _each(
+    async def _query_all_nodes(
         self, size: int, deadline_s: float | None
     ) -> AsyncGenerator[ledger_pb2.GetCheckpointResponse, None]:
         """Requests a checkpoint from all nodes, and yields responses as they arrive.
@@ -292,7 +292,7 @@ class Proofs(Resource):
 
         return sum(await asyncio.gather(*map(report, self._connection.pool.addresses)))
 
-    async def _explain(
+    async def _raise_if_restored(
         self,
         since: Note,
         old: Checkpoint,
@@ -306,7 +306,7 @@ class Proofs(Resource):
         """
         genesis, history = self._known_genesis(), self._connection.members.history
         note, new = _read(answer, history)
-        notes, restorations = _decisions(answer, genesis)
+        notes, restorations = _restore_decisions(answer, genesis)
         at_s = checkpoints.signed_at_s(since, genesis, history.at(old.size))
         found = restore.explains(restorations, old.size, at_s)
         if found is None:
@@ -345,7 +345,7 @@ class Proofs(Resource):
             )
         return self._connection.genesis
 
-    async def _cosigned(
+    async def _collect_signatures(
         self, note: Note, history: History, quorum: int | None, within_s: float
     ) -> Note:
         """Collects nodes' signatures on a checkpoint until it has `quorum` signatures."""
@@ -404,7 +404,7 @@ def _read(answer: ledger_pb2.GetCheckpointResponse, history: History) -> tuple[N
         raise ProtocolError(f"A node's checkpoint failed verification: {error}.") from error
 
 
-def _decisions(
+def _restore_decisions(
     answer: ledger_pb2.GetCheckpointResponse, genesis: Genesis
 ) -> tuple[tuple[Note, ...], tuple[Restoration, ...]]:
     """Parses and verifies the restore decisions in a node's response.
@@ -419,7 +419,7 @@ def _decisions(
         raise ProtocolError(f"A node returned an invalid restore decision: {error}.") from error
 
 
-def _seen(note: Note, history: History) -> Checkpoint:
+def _verify_note(note: Note, history: History) -> Checkpoint:
     try:
         return history.check(note).checkpoint
     except ProofError as error:

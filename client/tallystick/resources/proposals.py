@@ -26,7 +26,7 @@ from tallystick.errors import (
     TallystickError,
 )
 from tallystick.keys.keyfile import Signer
-from tallystick.reading.read_requests import all_rows
+from tallystick.reading.read_requests import decode_present_rows
 from tallystick.resources.base import Resource
 from tallystick.results import Receipt
 from tallystick.transport.nodes import GET_ORDERS
@@ -102,7 +102,7 @@ class Orders(Resource):
             ConfigurationError: The client was not given the genesis, which sets the quorum.
             ConnectionFailed, ProtocolError: The read failed.
         """
-        waiting = await self._waiting(signer, deadline_s)
+        waiting = await self._fetch_pending(signer, deadline_s)
         self._shown = {order.number: order.encoded for order in waiting}
         return waiting
 
@@ -129,8 +129,8 @@ class Orders(Resource):
             ProtocolError: The nodes return a different record for this number.
             RecordRefused: The change is no longer possible.
         """
-        wanted, fingerprint = _parts(number)
-        waiting = {int(each.number): each for each in await self._waiting(signer, None)}
+        wanted, fingerprint = _parse_name(number)
+        waiting = {int(each.number): each for each in await self._fetch_pending(signer, None)}
         found = waiting.get(wanted)
         if found is None:
             raise InvalidArgument(
@@ -153,7 +153,7 @@ class Orders(Resource):
         )
         return receipt
 
-    async def _waiting(
+    async def _fetch_pending(
         self, signer: Signer | SigningKey | None, deadline_s: float | None
     ) -> list[Order]:
         """Returns the pending proposals, confirmed by two nodes where possible."""
@@ -163,17 +163,17 @@ class Orders(Resource):
                 "The client was not given the genesis, which sets the operator quorum.",
                 advice="Configure the genesis file instead of the ledger ID.",
             )
-        answers = await self._answers(signer, deadline_s)
-        shown = Counter(_entry(each) for answer in answers for each in answer.orders)
+        answers = await self._query_nodes(signer, deadline_s)
+        shown = Counter(_comparison_key(each) for answer in answers for each in answer.orders)
         needed = min(2, len(answers))
         is_confirmed = needed == 2 or self._connection.pool.is_lone
         quorum = max(answer.operator_quorum for answer in answers) or genesis.operator_quorum
         found: dict[SequenceNumber, Order] = {}
         for each in (each for answer in answers for each in answer.orders):
-            (row,) = all_rows(OrderRow, each.row)
+            (row,) = decode_present_rows(OrderRow, each.row)
             until_ns = TimestampNs(row.timestamp_ns + ORDER_LIFETIME_NS)
             is_over = until_ns < self._connection.ledger_time.now_ns()  # the next block prunes it
-            if shown[_entry(each)] < needed or is_over or row.proposed_at in found:
+            if shown[_comparison_key(each)] < needed or is_over or row.proposed_at in found:
                 continue
             signers = tuple(signer for signer in row.signers if any(signer))
             found[row.proposed_at] = Order(
@@ -187,12 +187,12 @@ class Orders(Resource):
             )
         return [found[number] for number in sorted(found)]
 
-    async def _answers(
+    async def _query_nodes(
         self, signer: Signer | SigningKey | None, deadline_s: float | None
     ) -> list[ledger_pb2.GetOrdersResponse]:
         """Requests the pending proposals from all nodes, and returns the responses."""
         request = ledger_pb2.GetOrdersRequest()
-        key, wait_s = self._connection.asking(signer, deadline_s)
+        key, wait_s = self._connection.read_context(signer, deadline_s)
         reader, timeout_s = self._connection.reader, self._connection.attempt_timeout_s
 
         async def ask(address: str) -> ledger_pb2.GetOrdersResponse | None:
@@ -208,7 +208,7 @@ class Orders(Resource):
         return found or [await reader.ask(GET_ORDERS, request, key, wait_s)]
 
 
-def _entry(order: ledger_pb2.Order) -> tuple[bytes, bytes]:
+def _comparison_key(order: ledger_pb2.Order) -> tuple[bytes, bytes]:
     """Returns the fields of a proposal that nodes must agree on: when it was proposed, and its
     record.
     """
@@ -219,7 +219,7 @@ def _fingerprint(encoded: bytes) -> str:
     return sha256(encoded).hexdigest()[:_FINGERPRINT_DIGITS]
 
 
-def _parts(order: Order | int | str) -> tuple[int, str]:
+def _parse_name(order: Order | int | str) -> tuple[int, str]:
     """Splits a proposal's name into its number and fingerprint. The fingerprint is empty if the
     name has none.
     """

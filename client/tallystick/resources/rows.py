@@ -60,7 +60,7 @@ class Rows(Resource):
         """
         of, whose = Table.UNIT, self._ids.unit(unit) if unit else b""
         if unit is None:
-            of, whose = Table.PRINCIPAL, self._connection.whose(principal, signer)
+            of, whose = Table.PRINCIPAL, self._connection.principal_id(principal, signer)
         request = ledger_pb2.GetRowsRequest(
             table=kind.TABLE,
             of=of,
@@ -68,7 +68,7 @@ class Rows(Resource):
             limit=limits.MAX_PAGE_RECORDS,
             options=ledger_pb2.ReadOptions(stale=stale),
         )
-        return Paged(self._pages(kind, request, self._connection.asking(signer, deadline_s)))
+        return Paged(self._pages(kind, request, self._connection.read_context(signer, deadline_s)))
 
     async def _pages(
         self, kind: type[_Row], request: ledger_pb2.GetRowsRequest, asking: tuple[SigningKey, float]

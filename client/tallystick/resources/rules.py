@@ -99,7 +99,7 @@ class Rules(Resource):
         """
         within_s = _ANSWER_WITHIN_S if deadline_s is None else deadline_s
         addresses = self._connection.pool.addresses
-        answers = await asyncio.gather(*(self._ask(each, within_s) for each in addresses))
+        answers = await asyncio.gather(*(self._fetch_status(each, within_s) for each in addresses))
         nodes = tuple(each for each in answers if isinstance(each, NodeStatus))
         silent = {
             address: each
@@ -135,7 +135,11 @@ class Rules(Resource):
                 advice="Install a release that does.",
             )
         is_by_genesis = version < rules.THIRD
-        key = self._operator(signer) if is_by_genesis else self._connection.signers.get(signer).key
+        key = (
+            self._operator_key(signer)
+            if is_by_genesis
+            else self._connection.signers.get(signer).key
+        )
         return Approval.sign(key, self._connection.ledger_id, version)
 
     async def approve_loss(
@@ -156,13 +160,15 @@ class Rules(Resource):
         lost, membership = set(raft_ids), self._membership()
         if not lost <= membership.members.keys() or not membership.can_lose(lost):
             raise InvalidArgument(
-                f"Nodes {_listed(lost)} cannot be left out of the upgrade: the ledger's members "
-                f"are {_listed(membership.members)}, and a majority must remain.",
+                f"Nodes {_join_ids(lost)} cannot be left out of the upgrade: the ledger's members "
+                f"are {_join_ids(membership.members)}, and a majority must remain.",
                 advice="Pass the Raft IDs of the lost nodes, as shown by `tallystick status`.",
             )
-        return Approval.sign_loss(self._operator(signer), self._connection.ledger_id, version, lost)
+        return Approval.sign_loss(
+            self._operator_key(signer), self._connection.ledger_id, version, lost
+        )
 
-    def _operator(self, signer: Signer | SigningKey | None) -> SigningKey:
+    def _operator_key(self, signer: Signer | SigningKey | None) -> SigningKey:
         key = self._connection.signers.get(signer).key
         if key.public_key not in self._genesis().operators:
             raise InvalidArgument(
@@ -213,14 +219,14 @@ class Rules(Resource):
             )
         state = await self()
         if state.version < version:
-            for problem in _problems(state, version, self._membership(), lost.raft_ids):
+            for problem in _upgrade_blockers(state, version, self._membership(), lost.raft_ids):
                 raise problem
             if lost.raft_ids:
-                await self._name(state, version, lost)
+                await self._declare_lost(state, version, lost)
             await self._send(record, signer, deadline_s)
-        return await self._followed(version, lost.raft_ids)
+        return await self._wait_for_version(version, lost.raft_ids)
 
-    async def _name(self, state: RulesState, version: int, lost: Lost) -> None:
+    async def _declare_lost(self, state: RulesState, version: int, lost: Lost) -> None:
         """Sends the IDs of the permanently lost nodes to all remaining nodes, since any of those
         may become leader.
         """
@@ -279,7 +285,7 @@ class Rules(Resource):
     def _membership(self) -> Membership:
         return self._connection.members.history.newest
 
-    async def _ask(self, address: str, within_s: float) -> NodeStatus | TallystickError:
+    async def _fetch_status(self, address: str, within_s: float) -> NodeStatus | TallystickError:
         request = ledger_pb2.GetStatusRequest()
         try:
             status = await self._connection.reader.status(request, None, within_s, address)
@@ -311,7 +317,7 @@ class Rules(Resource):
                 ) from error
             # Otherwise another operator has just completed the upgrade.
 
-    async def _followed(self, version: int, lost: Collection[int]) -> RulesState:
+    async def _wait_for_version(self, version: int, lost: Collection[int]) -> RulesState:
         """Polls until all nodes use `version` or time runs out, and returns the state."""
         loop = asyncio.get_running_loop()
         give_up_at = loop.time() + _FOLLOW_WITHIN_S
@@ -324,7 +330,7 @@ class Rules(Resource):
             await asyncio.sleep(_ASK_EVERY_S)
 
 
-def _listed(raft_ids: Iterable[int]) -> str:
+def _join_ids(raft_ids: Iterable[int]) -> str:
     return ", ".join(map(str, sorted(raft_ids)))
 
 
@@ -336,7 +342,7 @@ def _all_accounted_for(state: RulesState, membership: Membership, lost: Collecti
     return membership.members.keys() <= there.union(lost)
 
 
-def _problems(
+def _upgrade_blockers(
     state: RulesState, version: int, membership: Membership, lost: Collection[int]
 ) -> Iterator[TallystickError]:
     """Yields an error for each condition that blocks the upgrade.

@@ -194,6 +194,6 @@ class Units(Resource):
             return next((each.data for each in decode_records(answer, with_conts=False)), None)
 
         key = self._connection.signers.key_to_read(signer)
-        data = await self._connection.witnesses.same(LIST_RECORDS, request, key, first)
+        data = await self._connection.confirmer.agreed_result(LIST_RECORDS, request, key, first)
         record = None if not data else decode(data)
         return record if isinstance(record, Unit) else None

@@ -35,7 +35,7 @@ class Zones(Resource):
         Raises:
             ConnectionFailed, AccessDenied, ProtocolError: The read failed.
         """
-        asking = self._connection.asking(signer, deadline_s)
+        asking = self._connection.read_context(signer, deadline_s)
         names, found = each_text(names), dict[str, ZoneRow]()
         for start in range(0, len(names), limits.MAX_ZONES_PER_READ):
             part = names[start : start + limits.MAX_ZONES_PER_READ]

@@ -75,7 +75,7 @@ class Batch:
     def __init__(self, db: sqlite3.Connection, account: AccountId) -> None:
         self._db = db
         self._account = account
-        self._meters = {meter: at for at, meter in enumerate(_sums.meters_of(db, account))}
+        self._meters = {meter: at for at, meter in enumerate(_sums.list_meters(db, account))}
         self._holds: dict[bytes, _Hold] = {}
         self._changed: dict[bytes, _Hold] = {}
         self._rows: dict[str, list[tuple[Any, ...]]] = {table: [] for table in _INSERTS}
@@ -162,14 +162,14 @@ class Batch:
         }
         step = postings_of(entry, self._account, origins)
         for key, known in step.learned.items():
-            self._change(key).origin = known
+            self._hold_for_update(key).origin = known
         self._rows["posting"] += [_posting_row(self._account, each) for each in step.postings]
         record = entry.record if entry.ok and entry.kind in _NAMES_PAYER else None
         metered = None
         if isinstance(record, Meter):
             metered = _Hold(None, record.payer_account, record.end_user)
         elif isinstance(record, Reserve):
-            hold = self._change(entry.made)
+            hold = self._hold_for_update(entry.made)
             hold.payer = record.payer_account
             hold.end_user = record.terms.end_user if record.terms else b""
         usages: Sequence[Usage] = ()
@@ -179,7 +179,7 @@ class Batch:
             usages = used.usages
             self._rows["usage"] += [_usage_row(self._account, each) for each in usages]
             if used.counted is not None:
-                self._change(named).counted = used.counted
+                self._hold_for_update(named).counted = used.counted
         self._add_sums(step.postings, usages, metered)
         return step.postings
 
@@ -198,7 +198,7 @@ class Batch:
     def undo(self, postings: Iterable[Posting], usages: Iterable[Usage]) -> None:
         """Returns holds to their state before the account's last postings and usage."""
         for posting in (each for each in postings if each.end_state):
-            hold = self._change(posting.origin)
+            hold = self._hold_for_update(posting.origin)
             if hold.origin and posting.cause == Cause.EXPIRY.name:
                 hold.origin = replace(hold.origin, has_expired=False)
             hold.counted = hold.counted and Counted(hold.counted.lines)
@@ -206,7 +206,9 @@ class Batch:
             if (counted := self._hold(usage.origin).counted) and counted.lines:
                 lines, meter = dict(counted.lines), NameId(usage.meter)
                 lines[meter] = lines.get(meter, 0) - usage.quantity
-                self._change(usage.origin).counted = replace(counted, lines=(*lines.items(),))
+                self._hold_for_update(usage.origin).counted = replace(
+                    counted, lines=(*lines.items(),)
+                )
         self.write()
 
     def write(self) -> None:
@@ -231,10 +233,10 @@ class Batch:
         if key not in self._holds:
             query = "SELECT * FROM origin WHERE account = ? AND origin = ?"
             row = self._db.execute(query, (self._account, key)).fetchone()
-            self._holds[key] = _Hold() if row is None else _hold_of(row)
+            self._holds[key] = _Hold() if row is None else _hold_from_row(row)
         return self._holds[key]
 
-    def _change(self, key: bytes) -> _Hold:
+    def _hold_for_update(self, key: bytes) -> _Hold:
         hold = self._changed[key] = self._hold(key)
         return hold
 
@@ -252,7 +254,7 @@ class Batch:
         paying = [each for each in postings if each.posted]
         if not paying and not usages:
             return
-        lines = _lines_of(paying)
+        lines = _posted_totals(paying)
         first = next((each for each in paying if each.cause in CHARGES), None) or (
             usages[0] if usages else paying[0]
         )
@@ -269,7 +271,7 @@ class Batch:
             if kind is EntryKind.TRANSFER:
                 found = counterparty, model, b"", 0
             elif kind is EntryKind.CORRECTION:
-                found = *(self._cited(cited) or (counterparty, model, b"")), cited
+                found = *(self._cited_payment(cited) or (counterparty, model, b"")), cited
             customer = found[0] if side is Side.CREDIT else self._account
             key = first.timestamp_ns, str(side), int(kind), counterparty, customer, *found[1:]
             for row in _sums.split(values):
@@ -296,7 +298,7 @@ class Batch:
             values += [None] * (at + 1 - len(values))
             values[at] = quantity
 
-    def _cited(self, sequence: int) -> tuple[bytes, ...]:
+    def _cited_payment(self, sequence: int) -> tuple[bytes, ...]:
         """Returns the customer, model and end user of the payment that a correction cites."""
         query = "SELECT * FROM charge WHERE account = ? AND sequence = ?"
         rows = [row for row in self._rows["charge"] if row[1] == sequence]
@@ -304,7 +306,7 @@ class Batch:
         return min(rows, key=itemgetter(_KIND))[_ATTRIBUTION] if rows else ()
 
 
-def _lines_of(postings: Sequence[Posting]) -> dict[_Line, Any]:
+def _posted_totals(postings: Sequence[Posting]) -> dict[_Line, Any]:
     """Totals the amounts that one record posted, by the rules of `invoice.sums_of`."""
     lines: dict[_Line, list[int]] = {}
     charges = []
@@ -334,7 +336,7 @@ def _own_payer(postings: Sequence[Posting]) -> bytes:
     return next((each.counterparty for each in postings if not each.grant), b"")
 
 
-def _hold_of(row: tuple[Any, ...]) -> _Hold:
+def _hold_from_row(row: tuple[Any, ...]) -> _Hold:
     _, _, side, counterparty, model, has_expired, payer, end_user, lines, is_over = row
     origin = Origin(Side(side), counterparty, model, bool(has_expired)) if side else None
     counted = Counted(tuple(_COUNTED.iter_unpack(lines)), bool(is_over))

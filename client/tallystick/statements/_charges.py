@@ -34,7 +34,7 @@ class Amounts:
         return self.paid + self.earned - self.from_grants
 
 
-def amounts_of(entry: HistoryRecord, account: AccountId) -> Amounts:
+def moved_amounts(entry: HistoryRecord, account: AccountId) -> Amounts:
     postings = postings_of(entry, account, {}).postings
     debits = [each for each in postings if each.side is Side.DEBIT]
     sales = [each for each in postings if each.side is Side.CREDIT and each.cause in CHARGES]

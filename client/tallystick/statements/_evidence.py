@@ -233,13 +233,13 @@ def load(path: Path, genesis: Genesis, quorum: int | None) -> Evidence:
             part = f"receipt {number}"
             receipt = SignedReceipt.parse(encoded)
             history.verify(receipt).require(quorum)
-            payments.append(_payment(receipt, payments[-1].sequence if payments else 0))
+            payments.append(_receipt_to_record(receipt, payments[-1].sequence if payments else 0))
     except LedgerError as error:
         raise InvalidEvidence(f"{path} failed verification: {part}: {error}.") from error
     return Evidence(file.context, payments)
 
 
-def _payment(receipt: SignedReceipt, previous: int) -> HistoryRecord:
+def _receipt_to_record(receipt: SignedReceipt, previous: int) -> HistoryRecord:
     """Converts a verified receipt to a history record that must follow the sequence number
     `previous`, or raises ProofError.
     """

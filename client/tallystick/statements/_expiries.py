@@ -56,23 +56,23 @@ def notice_ns(lifetime_ns: int) -> int:
     return min(_NOTICE_NS, lifetime_ns // _LAST_PART)
 
 
-def of_mandate(row: MandateRow, subject: str, advice: str = "") -> Expiry:
+def mandate_expiry(row: MandateRow, subject: str, advice: str = "") -> Expiry:
     advice = advice or f"Its payer runs `tallystick mandate renew {row.mandate.hex()}`."
     notice = notice_ns(row.expires_at_ns - row.created_at_ns)
     return Expiry(subject, advice, row.over_at_ns, notice, row.cap - row.used, row.cap)
 
 
-def of_key(row: KeyRow, name: str) -> Expiry:
+def key_expiry(row: KeyRow, name: str) -> Expiry:
     advice = f"Its owner runs `tallystick key renew {name}`."
     return Expiry(f"The {row.scope.name} key {name}", advice, row.until_ns)
 
 
-def of_zone(row: ZoneRow) -> Expiry:
+def zone_expiry(row: ZoneRow) -> Expiry:
     advice = f"An operator runs `tallystick zone renew {row.name}`."
     return Expiry(f"The time zone table {row.name}", advice, row.table.horizon_ns, _ZONE_NOTICE_NS)
 
 
-def of_grant(state: GrantState) -> Expiry:
+def grant_expiry(state: GrantState) -> Expiry:
     terms, grant = state.terms, state.grant.hex()
     advice = f"Its sponsor runs `tallystick grant renew {grant}`."
     notice, left = notice_ns(terms.expires_at_ns - terms.created_at_ns), state.left + state.held

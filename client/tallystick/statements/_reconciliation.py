@@ -13,7 +13,7 @@ from typing import Final
 
 from tallystick.prices.meters import BY_LABEL, SAME_AS, Group, Meter
 from tallystick.prices.usage import Usage
-from tallystick.statements._charges import amounts_of
+from tallystick.statements._charges import moved_amounts
 from tallystick.statements._evidence import Context, Evidence, Hold
 from tallystick.statements._request_log import Request, tokens
 from tallystick.statements.commission import Totals, cited_by
@@ -86,7 +86,7 @@ class Commission:
     overcollections: list[tuple[int, int]] = field(default_factory=list)
 
 
-def commission_of(evidence: Evidence, until_ns: int) -> Commission:
+def compute_commission(evidence: Evidence, until_ns: int) -> Commission:
     """Replays the commission. Each fee card has its own running total, of the payments from its
     mandate until the next card's. The first card also covers earlier payments.
     """
@@ -118,7 +118,7 @@ def commission_of(evidence: Evidence, until_ns: int) -> Commission:
     return result
 
 
-def calls_of(evidence: Evidence, log: Sequence[Request], period: range) -> list[Call]:
+def reconcile_calls(evidence: Evidence, log: Sequence[Request], period: range) -> list[Call]:
     """Compares each call that began in a period of Unix nanoseconds, in the order of `Status`."""
     context, paid = evidence.context, _paid_calls(evidence)
     by_hold: dict[bytes, list[Request]] = defaultdict(list)
@@ -127,14 +127,14 @@ def calls_of(evidence: Evidence, log: Sequence[Request], period: range) -> list[
         if request.hold in context.holds or request.hold in paid:
             by_hold[request.hold].append(request)
         elif request.time_ns is None or request.time_ns in period:
-            calls.append(_without_hold(request, context))
+            calls.append(_unmatched_call(request, context))
     for hold_id in dict.fromkeys((*by_hold, *paid)):
         call, created_ns = paid.get(hold_id) or (Call(hold_id), 0)
         hold = context.holds.get(hold_id) or Hold(created_ns, state="captured")
         if hold.created_ns in period:
             call.requests = by_hold[hold_id]
             _count_and_price(call, hold, context)
-            call.status, call.reason = _judge(call, hold)
+            call.status, call.reason = _classify_call(call, hold)
             calls.append(call)
     order = list(Status)
     return sorted(calls, key=lambda call: order.index(call.status))
@@ -148,16 +148,16 @@ def _paid_calls(evidence: Evidence) -> dict[bytes, tuple[Call, int]]:
     for entry in evidence.payments:
         if isinstance(record := entry.record, Capture):
             # A repeated capture has no effects, and the ledger does not check its usage.
-            if amount := amounts_of(entry, account).earned:
+            if amount := moved_amounts(entry, account).earned:
                 call, _ = calls.setdefault(record.hold, (Call(record.hold), entry.timestamp_ns))
                 call.capture, call.sequence, call.paid = record, entry.sequence, call.paid + amount
                 by_sequence[entry.sequence] = call
         elif (cited := cited_by(entry)) in by_sequence:
-            by_sequence[cited].refunded += amounts_of(entry, account).refunded
+            by_sequence[cited].refunded += moved_amounts(entry, account).refunded
     return calls
 
 
-def _without_hold(request: Request, context: Context) -> Call:
+def _unmatched_call(request: Request, context: Context) -> Call:
     call = Call(b"", [request], Status.UNPAID, "no hold has this ID", logged=request.usage)
     if not request.usage or not (request.is_owed or request.is_probe):
         return replace(call, status=Status.NOT_OWED, reason="")  # such as a health check
@@ -180,7 +180,7 @@ def _count_and_price(call: Call, hold: Hold, context: Context) -> None:
     if not owed or any(request.usage is None for request in owed):
         return
     known = set(meters) if lines else {*meters, *_PLAIN.values()}
-    call.logged = _billable(owed, call.captured or Usage({}), known)
+    call.logged = _billable_usage(owed, call.captured or Usage({}), known)
     if call.capture and call.logged == call.captured:
         call.expected = call.capture.amount
     elif prices and lines:
@@ -191,7 +191,7 @@ def _count_and_price(call: Call, hold: Hold, context: Context) -> None:
             call.expected = pricing.price(lines, prices.length_meters, quantities, circumstances)
 
 
-def _billable(requests: Sequence[Request], captured: Usage, priced: set[Meter]) -> Usage:
+def _billable_usage(requests: Sequence[Request], captured: Usage, priced: set[Meter]) -> Usage:
     """Sums the requests' usage, moving the count of each unpriced meter to its parent.
 
     Where the log does not state cached or reasoning tokens, the capture's are accepted.
@@ -213,7 +213,7 @@ def _billable(requests: Sequence[Request], captured: Usage, priced: set[Meter]) 
     return Usage(counts)
 
 
-def _judge(call: Call, hold: Hold) -> tuple[Status, str]:
+def _classify_call(call: Call, hold: Hold) -> tuple[Status, str]:
     owed = sum(request.is_owed for request in call.requests)
     if hold.state == "open" and (owed or call.paid):
         return Status.PENDING, "the hold is open"
@@ -225,19 +225,19 @@ def _judge(call: Call, hold: Hold) -> tuple[Status, str]:
         if all(request.is_probe for request in call.requests):
             return Status.NOT_IN_LOG, ""
         return Status.OVERPAID, "the request failed without output"
-    return _judge_payment(call, owed)
+    return _classify_payment(call, owed)
 
 
-def _judge_payment(call: Call, line_count: int) -> tuple[Status, str]:
+def _classify_payment(call: Call, line_count: int) -> tuple[Status, str]:
     if call.logged is not None and call.captured is not None and call.logged != call.captured:
         reason = f"{line_count} log lines have this ID" if line_count > 1 else ""
-        return _by_difference(call.shortfall, call.logged, call.captured), reason
+        return _classify_difference(call.shortfall, call.logged, call.captured), reason
     if call.shortfall:
         return Status.UNDERPAID, "capped at the hold's maximum"
     return Status.REFUNDED if call.refunded else Status.MATCHED, ""
 
 
-def _by_difference(shortfall: int | None, logged: Usage, captured: Usage) -> Status:
+def _classify_difference(shortfall: int | None, logged: Usage, captured: Usage) -> Status:
     if shortfall is None:
         is_short = any(tokens(logged, group) > tokens(captured, group) for group in Group)
         return Status.UNDERPAID if is_short else Status.MISCOUNTED

@@ -95,7 +95,7 @@ def read_request_log(path: Path, zone: tzinfo = UTC) -> list[Request]:
     for line, row in rows(path, text):
         fields = {_field_name(key): value for key, value in row.items()}
         try:
-            requests.append(_request(line, fields, zone))
+            requests.append(_parse_request(line, fields, zone))
         except (InvalidArgument, UsageRefused) as error:
             raise InvalidRequestLog(path, line, error.details) from error
         except SavedTextError as error:
@@ -138,23 +138,23 @@ def _field_name(key: str) -> str:
     return name.rpartition(".")[2] if name.startswith("usage.") else name
 
 
-def _first(fields: Mapping[str, object], names: tuple[str, ...]) -> str:
+def _first_present(fields: Mapping[str, object], names: tuple[str, ...]) -> str:
     """Returns the first of these fields that has a value, as text, or ""."""
     values = (str(fields[name]).strip() for name in names if fields.get(name) is not None)
     return next((value for value in values if value not in {"", "-"}), "")
 
 
-def _request(line: int, fields: Mapping[str, object], zone: tzinfo) -> Request:
+def _parse_request(line: int, fields: Mapping[str, object], zone: tzinfo) -> Request:
     if not fields.keys() & _ID:
         raise InvalidArgument("the field request_id is missing")
-    request_id, time = _first(fields, _ID), _first(fields, _TIME)
+    request_id, time = _first_present(fields, _ID), _first_present(fields, _TIME)
     found = _HOLD.search(request_id.lower())
     counts = fields.get("usage") or _flat_counts(fields)
     counts = parse_json(counts) if isinstance(counts, str) else counts
-    usage = _usage(counts) if counts else None
+    usage = _parse_usage(counts) if counts else None
     output = tokens(usage or Usage({}), Group.OUTPUT_TOKENS)
     is_probe = bool(found and found[2]) and output <= 1
-    has_failed = bool(_FAILED.match(_first(fields, _STATUS))) and not output
+    has_failed = bool(_FAILED.match(_first_present(fields, _STATUS))) and not output
     stated = repr(counts)
     return Request(
         line,
@@ -172,10 +172,10 @@ def _flat_counts(fields: Mapping[str, object]) -> dict[str, object]:
     """Returns a line's top-level token counts as a `usage` object, or an empty one."""
 
     def count(*names: str) -> int | None:
-        text = _first(fields, names)
+        text = _first_present(fields, names)
         found = _COUNT.fullmatch(text)
         if text and found is None:
-            name = next(name for name in names if _first(fields, (name,)))
+            name = next(name for name in names if _first_present(fields, (name,)))
             raise InvalidArgument(f"{name} is {text[:_MAX_SHOWN]!r}, not a whole number")
         return int(found[1]) if found else None
 
@@ -195,7 +195,7 @@ def _flat_counts(fields: Mapping[str, object]) -> dict[str, object]:
     }
 
 
-def _usage(counts: object) -> Usage:
+def _parse_usage(counts: object) -> Usage:
     """Reads usage as the gateway does. The adapters read the formats that no gateway serves, or
     say what is missing.
     """

@@ -126,7 +126,7 @@ def add_row(total: Sum | None, row: Sequence[Any], meters: Sequence[bytes]) -> S
     return total
 
 
-def meters_of(db: sqlite3.Connection, account: bytes) -> list[bytes]:
+def list_meters(db: sqlite3.Connection, account: bytes) -> list[bytes]:
     (data,) = db.execute("SELECT meters FROM account WHERE account = ?", (account,)).fetchone()
     return [data[at : at + ID_BYTES] for at in range(0, len(data), ID_BYTES)]
 
@@ -169,7 +169,9 @@ def remove_from(db: sqlite3.Connection, account: bytes, from_ns: int) -> None:
     roll_up(db, account, month_ns)
 
 
-def customers_of(db: sqlite3.Connection, account: bytes, end_users: Iterable[bytes]) -> set[bytes]:
+def list_customers(
+    db: sqlite3.Connection, account: bytes, end_users: Iterable[bytes]
+) -> set[bytes]:
     query = "SELECT customer FROM tagged WHERE account = ? AND end_user = ?"
     return {found for each in end_users for (found,) in db.execute(query, (account, each))}
 
@@ -197,7 +199,7 @@ def _months(
         yield start + 12 * _HOUR_NS, from_ns - 14 * _HOUR_NS
 
 
-def cover(
+def split_period(
     db: sqlite3.Connection, tables: Sequence[str], account: bytes, from_ns: int, to_ns: int
 ) -> Iterator[tuple[str, int, int]]:
     """Splits a period into ranges of `start_ns` in the first of `tables` that covers each part,
@@ -219,7 +221,7 @@ def cover(
         spans = [(from_ns + -from_ns % _STEPS_NS[table], to_ns - to_ns % _STEPS_NS[table])]
     for start, end in spans:
         if from_ns <= start < end <= to_ns:
-            yield from cover(db, finer, account, from_ns, start)
+            yield from split_period(db, finer, account, from_ns, start)
             yield table, start, end
             from_ns = end
-    yield from cover(db, finer, account, from_ns, to_ns)
+    yield from split_period(db, finer, account, from_ns, to_ns)

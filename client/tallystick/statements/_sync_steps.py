@@ -51,7 +51,7 @@ class Sync:
             for row in self._rows(unknown):
                 self.projection.add(row.account, row.owner, row.unit)
         for account in accounts:
-            yield from self._follow(account)
+            yield from self._sync_account(account)
 
     def compare(
         self, accounts: Sequence[AccountId]
@@ -94,7 +94,7 @@ class Sync:
             state.account.hex(),
         )
 
-    def _follow(self, account: AccountId) -> Iterator[None]:
+    def _sync_account(self, account: AccountId) -> Iterator[None]:
         # The first page is small, so that every attempt makes progress even on a slow node.
         size, token, wanted, is_first = DEFAULT_PAGE_RECORDS, b"", HistoryFilter(), True
         while state := self.projection.followed(account):
@@ -114,7 +114,7 @@ class Sync:
             size, token = MAX_PAGE_RECORDS, page.page_token if len(page.records) < 2 else b""
             if token and not page.records:
                 pass
-            elif is_first and state.resume_ns and not self._continues(state, page.records):
+            elif is_first and state.resume_ns and not self._is_contiguous(state, page.records):
                 self.rewind(state, self._first_lost_ns(state))
                 token = b""
             else:
@@ -125,7 +125,7 @@ class Sync:
                     return
             yield
 
-    def _continues(self, state: Followed, page: Sequence[HistoryRecord]) -> bool:
+    def _is_contiguous(self, state: Followed, page: Sequence[HistoryRecord]) -> bool:
         """Whether a page has the last applied entry."""
         last = next((each for each in page if each.timestamp_ns == state.resume_ns - 1), None)
         return last is not None and all(self._matches(state.account, last))

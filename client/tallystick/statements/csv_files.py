@@ -29,7 +29,7 @@ from tallystick.statements.export_rows import (
     usage_row_of,
 )
 from tallystick.texts.escaping import for_csv, is_changed_by_spreadsheet
-from tallystick.texts.text_files import replacing
+from tallystick.texts.text_files import atomic_replace
 
 
 class Reader(StrEnum):
@@ -92,15 +92,15 @@ def write_rows(
     delimiter = _delimiter(reader)
     count = 0
     before = frozenset(long)
-    with replacing(path) as new:
+    with atomic_replace(path) as new:
         with new.open("w", encoding=_encoding(reader), newline="") as file:
             writer = csv.writer(file, delimiter=delimiter, lineterminator="\n")
             writer.writerow(columns)
             for row in rows:
-                writer.writerow([_cell(name, row[name], long, reader) for name in columns])
+                writer.writerow([_format_cell(name, row[name], long, reader) for name in columns])
                 count += 1
         if reader is not Reader.PROGRAM and long != before:
-            _mark(new, {columns.index(name) for name in long - before}, reader)
+            _rewrite_with_tabs(new, {columns.index(name) for name in long - before}, reader)
     return count
 
 
@@ -113,7 +113,7 @@ def _delimiter(reader: Reader) -> str:
     return ";" if reader is Reader.EXCEL_COMMA else ","
 
 
-def _cell(name: str, value: object, long: set[str], reader: Reader) -> str:
+def _format_cell(name: str, value: object, long: set[str], reader: Reader) -> str:
     """Formats one cell. If a spreadsheet would round the value, adds the cell's column to the set
     `long`.
     """
@@ -131,23 +131,23 @@ def _cell(name: str, value: object, long: set[str], reader: Reader) -> str:
     return f"\t{text}" if name in long else text
 
 
-def _mark(path: Path, places: set[int], reader: Reader) -> None:
+def _rewrite_with_tabs(path: Path, places: set[int], reader: Reader) -> None:
     """Rewrites the CSV file with a tab before each cell in the given columns, so that spreadsheets
     do not round them.
     """
     encoding, delimiter = _encoding(reader), _delimiter(reader)
     with (
-        replacing(path) as marked,
+        atomic_replace(path) as marked,
         path.open(encoding=encoding, newline="") as before,
         marked.open("w", encoding=encoding, newline="") as after,
     ):
         rows = csv.reader(before, delimiter=delimiter)
         writer = csv.writer(after, delimiter=delimiter, lineterminator="\n")
         writer.writerow(next(rows))
-        writer.writerows(_marked(rows, places))
+        writer.writerows(_prefix_with_tabs(rows, places))
 
 
-def _marked(rows: Iterable[list[str]], places: set[int]) -> Iterator[list[str]]:
+def _prefix_with_tabs(rows: Iterable[list[str]], places: set[int]) -> Iterator[list[str]]:
     for row in rows:
         yield [
             f"\t{cell}" if place in places and cell and not cell.startswith("\t") else cell

@@ -25,7 +25,7 @@ Row = dict[str, Any]
 Name = Callable[[bytes], str]
 
 
-def _nameless(_: bytes) -> str:
+def _empty_name(_: bytes) -> str:
     return ""
 
 
@@ -36,9 +36,9 @@ class Names:
     `name` covers models, tiers, regions and meters.
     """
 
-    account: Name = _nameless
-    principal: Name = _nameless
-    name: Name = _nameless
+    account: Name = _empty_name
+    principal: Name = _empty_name
+    name: Name = _empty_name
 
 
 @dataclass(frozen=True, slots=True)

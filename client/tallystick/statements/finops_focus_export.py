@@ -91,9 +91,9 @@ def write_focus(
         for of in exported:
             charges = filter(is_charge, of.postings)
             if is_daily:
-                for posting, count in _by_day(of, charges, zone):
+                for posting, count in _sum_by_day(of, charges, zone):
                     row = focus_row(of, posting, names, service, provider_name, zone)
-                    yield row | _of_day(posting, count, zone)
+                    yield row | _daily_columns(posting, count, zone)
                 continue
             for posting in charges:
                 yield focus_row(of, posting, names, service, provider_name, zone)
@@ -149,16 +149,16 @@ def focus_row(
         "BillingAccountId": f"principal-{of.owner.hex()}",
         "BillingAccountName": principal_name(of.owner),
         "BillingCurrency": of.unit,
-        "BillingPeriodEnd": _instant(month_end_ns),
-        "BillingPeriodStart": _instant(month_start_ns),
+        "BillingPeriodEnd": _format_timestamp(month_end_ns),
+        "BillingPeriodStart": _format_timestamp(month_start_ns),
         "ChargeCategory": "Usage",
         "ChargeClass": "Correction"
         if _corrects_earlier_period(of, posting, month_start_ns)
         else None,
         "ChargeDescription": f"{what} {by or posting.sequence}",
         "ChargeFrequency": "Usage-Based",
-        "ChargePeriodEnd": _instant(start_ns + _NS_PER_S),
-        "ChargePeriodStart": _instant(start_ns),
+        "ChargePeriodEnd": _format_timestamp(start_ns + _NS_PER_S),
+        "ChargePeriodStart": _format_timestamp(start_ns),
         "ContractedCost": cost,
         "EffectiveCost": cost,
         "InvoiceIssuerName": payee,
@@ -198,7 +198,7 @@ def _corrects_earlier_period(of: Exported, posting: Posting, month_start_ns: int
     return posting.cited <= of.last_sequence(month_start_ns)
 
 
-def _by_day(
+def _sum_by_day(
     of: Exported, charges: Iterable[Posting], zone: tzinfo
 ) -> Iterator[tuple[Posting, int]]:
     """Sums similar charges per day, and yields each sum with its count."""
@@ -227,14 +227,14 @@ def _by_day(
             yield replace(alike, amount=amount), count
 
 
-def _of_day(posting: Posting, count: int, zone: tzinfo) -> Row:
+def _daily_columns(posting: Posting, count: int, zone: tzinfo) -> Row:
     """Returns the FOCUS columns in which a daily summary row differs from the row of a single
     charge.
     """
     following = start_of(in_zone(posting.timestamp_ns, zone).date() + timedelta(days=1), zone)
     return {
         "ChargeDescription": f"{(_CORRECTIONS | _CHARGES)[posting.cause]}: {count} in a day",
-        "ChargePeriodEnd": _instant(following),
+        "ChargePeriodEnd": _format_timestamp(following),
         "PricingQuantity": decimal_text(-count if posting.cause in _CORRECTIONS else count, 0),
         "x_Sequence": None,
     }
@@ -245,7 +245,7 @@ def _charged_at(posting: Posting) -> int:
     return at_ns if 0 < at_ns <= posting.timestamp_ns else posting.timestamp_ns
 
 
-def _instant(at_ns: int) -> str:
+def _format_timestamp(at_ns: int) -> str:
     return format_instant(at_ns, UTC, "%Y-%m-%dT%H:%M:%SZ")
 
 

@@ -266,23 +266,25 @@ def gather(
             report_of(
                 each,
                 _columns(projection, account),
-                _all(projection, account),
-                _all(projection, pool),
+                _all_postings(projection, account),
+                _all_postings(projection, pool),
             )
             for each, account, pool in zip(grants, own, pools, strict=True)
         ]
     paid_to = dict.fromkeys(row.account for report in reports for row in report.paid)
-    owners = dict(_owners(client, list(paid_to)))
+    owners = dict(_account_owners(client, list(paid_to)))
     followed = list(dict.fromkeys([*owners, *accounts]))
     catch_up(client, projection, followed)
-    books = {account: _all(projection, account) for account in followed}
+    books = {account: _all_postings(projection, account) for account in followed}
     opposite = {AccountId(posting.counterparty) for each in books.values() for posting in each}
-    owners.update(_owners(client, sorted({*followed, *opposite} - {*owners, AccountId(b"")})))
+    owners.update(
+        _account_owners(client, sorted({*followed, *opposite} - {*owners, AccountId(b"")}))
+    )
     passed = tuple(with_passed(report, books, owners) for report in reports)
     return Gathered(passed, owners, compared)
 
 
-def _all(projection: Projection, account: AccountId) -> list[Posting]:
+def _all_postings(projection: Projection, account: AccountId) -> list[Posting]:
     return list(projection.postings(account, 0, _END_NS))
 
 
@@ -291,7 +293,7 @@ def _columns(projection: Projection, account: AccountId) -> Columns:
     return Columns() if followed is None else followed.columns
 
 
-def _owners(
+def _account_owners(
     client: Client, accounts: Sequence[AccountId]
 ) -> Iterator[tuple[AccountId, PrincipalId]]:
     for account, row in zip(accounts, client.accounts.get_many(accounts), strict=True):

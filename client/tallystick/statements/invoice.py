@@ -83,7 +83,7 @@ def write_lines(
         for meter, text in texts.items()
     }
     rows = (
-        _row(of, key, each, names, zone)
+        _invoice_row(of, key, each, names, zone)
         | {text: each.used.get(meter, 0) for meter, text in meters.items()}
         for of, key, each in lines
     )
@@ -104,7 +104,7 @@ def sums_of(of: Exported, zone: tzinfo) -> dict[_Key, Sum]:
             is_back = posting.cause in GIVES_BACK
             if not is_back and posting.cause not in CHARGES:
                 continue
-            key = _key(posting, posting.counterparty, zone, is_back=is_back)
+            key = _group_key(posting, posting.counterparty, zone, is_back=is_back)
             each = found.setdefault(key, Sum())
             if is_back:
                 each.given_back += posting.amount
@@ -119,13 +119,13 @@ def sums_of(of: Exported, zone: tzinfo) -> dict[_Key, Sum]:
             counted.charges += 1
             counted.estimates += is_estimate
     for usage in of.usages:
-        counterparty = _opposite(of, usage, opposite)
-        each = found.setdefault(_key(usage, counterparty, zone), Sum())
+        counterparty = _find_counterparty(of, usage, opposite)
+        each = found.setdefault(_group_key(usage, counterparty, zone), Sum())
         each.used[usage.meter] = each.used.get(usage.meter, 0) + usage.quantity
     return found
 
 
-def _key(
+def _group_key(
     entry: Posting | Usage, counterparty: bytes, zone: tzinfo, *, is_back: bool = False
 ) -> _Key:
     # A refund is listed under the side of the original charge.
@@ -135,7 +135,7 @@ def _key(
     return in_zone(entry.timestamp_ns, zone).date(), side, counterparty, entry.model
 
 
-def _opposite(of: Exported, usage: Usage, known: dict[tuple[int, int], bytes]) -> bytes:
+def _find_counterparty(of: Exported, usage: Usage, known: dict[tuple[int, int], bytes]) -> bytes:
     """Returns the counterparty of the charge that billed a usage entry or, failing that, the
     counterparty of its hold.
     """
@@ -144,7 +144,7 @@ def _opposite(of: Exported, usage: Usage, known: dict[tuple[int, int], bytes]) -
     return of.counterparty(usage.origin) if of.counterparty is not None else b""
 
 
-def _row(of: Exported, key: _Key, each: Sum, names: Names, zone: tzinfo) -> Row:
+def _invoice_row(of: Exported, key: _Key, each: Sum, names: Names, zone: tzinfo) -> Row:
     day, side, counterparty, model = key
     return {
         "date": day.isoformat(),
@@ -167,4 +167,4 @@ def _row(of: Exported, key: _Key, each: Sum, names: Names, zone: tzinfo) -> Row:
     }
 
 
-COLUMNS: Final = tuple(_row(NOBODY, (date.min, Side.DEBIT, b"", b""), Sum(), Names(), UTC))
+COLUMNS: Final = tuple(_invoice_row(NOBODY, (date.min, Side.DEBIT, b"", b""), Sum(), Names(), UTC))

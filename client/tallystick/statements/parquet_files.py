@@ -28,7 +28,7 @@ from tallystick.statements.export_rows import (
 )
 from tallystick.statements.posting import Posting
 from tallystick.statements.usage import Usage
-from tallystick.texts.text_files import locked, replacing
+from tallystick.texts.text_files import atomic_replace, locked
 from tallystick.texts.timestamps import in_zone
 
 MAX_DECIMAL: Final = 10**38 - 1
@@ -59,8 +59,8 @@ def write_parquet(
         InvalidArgument: A file already exists without `overwrite`, the directory uses another time
             zone, or an amount has more than 38 digits.
     """
-    partitions = _Partitions(directory, directory, COLUMNS, zone, period, overwrite=overwrite)
-    return partitions.write((of, of.postings, partial(_checked, of)) for of in exported)
+    partitions = _PartitionWriter(directory, directory, COLUMNS, zone, period, overwrite=overwrite)
+    return partitions.write((of, of.postings, partial(_validated_row, of)) for of in exported)
 
 
 def write_usage_parquet(
@@ -76,11 +76,13 @@ def write_usage_parquet(
     See `write_parquet` for arguments and errors.
     """
     place = directory.joinpath(USAGE_DIRECTORY)
-    partitions = _Partitions(directory, place, USAGE_COLUMNS, zone, period, overwrite=overwrite)
+    partitions = _PartitionWriter(
+        directory, place, USAGE_COLUMNS, zone, period, overwrite=overwrite
+    )
     return partitions.write((of, of.usages, partial(usage_row_of, of)) for of in exported)
 
 
-class _Partitions:
+class _PartitionWriter:
     """Writes one Parquet dataset, with a file per unit, day and account."""
 
     def __init__(
@@ -105,7 +107,7 @@ class _Partitions:
         tables: Iterable[tuple[Exported, Iterable[_Entry], Callable[[_Entry], Row]]],
     ) -> int:
         """Writes all accounts' rows under a directory lock, and returns the row count."""
-        _pyarrow()
+        _import_pyarrow()
         self._root.mkdir(parents=True, exist_ok=True)
         with locked(self._root.joinpath("export")):
             self._require_zone()
@@ -148,26 +150,26 @@ class _Partitions:
 
     def _write_file(self, path: Path, rows: Iterator[Row]) -> int:
         """Writes one day's rows, keeping any existing rows outside the export period."""
-        arrow, parquet = _pyarrow()
+        arrow, parquet = _import_pyarrow()
         schema = _schema(arrow, self._columns)
         path.parent.mkdir(parents=True, exist_ok=True)
-        written = _Counted(rows)
+        written = _CountingIterator(rows)
         first = next(written)
         start_ns = first["timestamp_ns"] if self._period is None else self._period[0]
-        with replacing(path) as new, parquet.ParquetWriter(new, schema) as writer:
+        with atomic_replace(path) as new, parquet.ParquetWriter(new, schema) as writer:
 
             def write(some: Iterable[Row]) -> None:
                 for batch in _batches(some):
                     writer.write_table(arrow.Table.from_pylist(batch, schema))
 
-            write(each for each in _rows_in(path) if each["timestamp_ns"] < start_ns)
+            write(each for each in _read_rows(path) if each["timestamp_ns"] < start_ns)
             write(chain([first], written))
             end_ns = written.last_ns + 1 if self._period is None else self._period[1]
-            write(each for each in _rows_in(path) if each["timestamp_ns"] >= end_ns)
+            write(each for each in _read_rows(path) if each["timestamp_ns"] >= end_ns)
         return written.count
 
 
-class _Counted:
+class _CountingIterator:
     """An iterator that counts rows and records the last timestamp."""
 
     def __init__(self, rows: Iterator[Row]) -> None:
@@ -185,17 +187,17 @@ class _Counted:
         return row
 
 
-def _rows_in(path: Path) -> Iterator[Row]:
+def _read_rows(path: Path) -> Iterator[Row]:
     """Yields the rows of a Parquet file, if it exists."""
     if not path.exists():
         return
-    _, parquet = _pyarrow()
+    _, parquet = _import_pyarrow()
     with parquet.ParquetFile(path) as file:
         for batch in file.iter_batches(_BATCH_ROWS):
             yield from batch.to_pylist()
 
 
-def _checked(of: Exported, posting: Posting) -> Row:
+def _validated_row(of: Exported, posting: Posting) -> Row:
     if posting.amount > MAX_DECIMAL:
         raise InvalidArgument(
             f"The amount in record {posting.sequence} has 39 digits, but Parquet decimals allow "
@@ -227,7 +229,7 @@ def _schema(arrow: Any, columns: Sequence[str]) -> Any:  # noqa: ANN401 - pyarro
     return arrow.schema([(name, type_of(name)) for name in columns])
 
 
-def _pyarrow() -> tuple[Any, Any]:
+def _import_pyarrow() -> tuple[Any, Any]:
     try:
         import pyarrow  # noqa: ICN001, PLC0415 - an extra, and slow to load
         import pyarrow.parquet  # noqa: PLC0415

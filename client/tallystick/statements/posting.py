@@ -260,11 +260,11 @@ def postings_of(entry: HistoryRecord, account: AccountId, origins: Mapping[bytes
     moves = [
         move
         for effect in entry.effects
-        for move in _of_effect(effect, entry, account, {**origins, **learned}, learned)
+        for move in _effect_moves(effect, entry, account, {**origins, **learned}, learned)
     ]
-    record = _executed(entry)
+    record = _executed_record(entry)
     if record is not None:
-        moves += _of_record(record, entry, account, {**origins, **learned}, learned)
+        moves += _record_moves(record, entry, account, {**origins, **learned}, learned)
     postings = []
     for part, move in enumerate(moves):
         known = record if move.is_of_record else None
@@ -297,7 +297,7 @@ def postings_of(entry: HistoryRecord, account: AccountId, origins: Mapping[bytes
     return Step(tuple(postings), fresh)
 
 
-def _executed(entry: HistoryRecord) -> Record | None:
+def _executed_record(entry: HistoryRecord) -> Record | None:
     """Returns the entry's record if it took effect and is relevant to postings."""
     if not (entry.ok and entry.data):
         return None
@@ -309,7 +309,7 @@ def _executed(entry: HistoryRecord) -> Record | None:
     return record
 
 
-def _of_effect(
+def _effect_moves(
     effect: Effect,
     entry: HistoryRecord,
     account: AccountId,
@@ -350,8 +350,8 @@ def _of_effect(
                 other,
                 origin,
                 "" if is_netting else _end_state(effect, entry),
-                _id_or_nothing(effect.card),
-                _id_or_nothing(effect.claim) or _id_or_nothing(effect.grant),
+                _id_or_empty(effect.card),
+                _id_or_empty(effect.claim) or _id_or_empty(effect.grant),
                 _model(effect, entry, known),
                 not is_swept,
             )
@@ -366,7 +366,7 @@ def _model(effect: Effect, entry: HistoryRecord, known: Origin | None) -> bytes:
     if effect.cause in _CHARGES_OF_HOLDS and known is not None:
         return known.model
     record = entry.record if effect.cause is Cause.METER else None
-    return _id_or_nothing(record.model) if isinstance(record, Meter) else b""
+    return _id_or_empty(record.model) if isinstance(record, Meter) else b""
 
 
 def _reserved_model(effect: Effect, entry: HistoryRecord) -> bytes:
@@ -393,7 +393,7 @@ def _end_state(effect: Effect, entry: HistoryRecord) -> str:
     return ""
 
 
-def _of_record(
+def _record_moves(
     record: Record,
     entry: HistoryRecord,
     account: AccountId,
@@ -416,7 +416,7 @@ def _of_record(
         return
     if any(effect.cause is Cause.PIN for effect in entry.effects):
         return  # partly grant-funded, so the effects give each source's share
-    debit, credit, amount = _sides(record)
+    debit, credit, amount = _debit_and_credit(record)
     terms = record.terms if isinstance(record, Reserve) else None
     for side, mine, other in ((Side.DEBIT, debit, credit), (Side.CREDIT, credit, debit)):
         if mine == account:
@@ -425,7 +425,7 @@ def _of_record(
             yield _Move(kind.name, rule, side, amount, other, entry.made)
 
 
-def _sides(record: Record) -> tuple[AccountId, AccountId, int]:
+def _debit_and_credit(record: Record) -> tuple[AccountId, AccountId, int]:
     match record:
         case Issue():
             return issuance_account(record.unit), record.credit_account, record.amount
@@ -443,5 +443,5 @@ def _sides(record: Record) -> tuple[AccountId, AccountId, int]:
             )
 
 
-def _id_or_nothing(data: bytes) -> bytes:
+def _id_or_empty(data: bytes) -> bytes:
     return b"" if data == _NOTHING else data

@@ -164,12 +164,12 @@ def sums(
     columns = f"{', '.join(keys)}, first_value, shift, {_sums.SUMS}"
     found: dict[Group, Sum] = {}
     with projection.snapshot() as db:
-        for state in _tracked(projection, selection):
-            meters = _sums.meters_of(db, state.account)
+        for state in _tracked_accounts(projection, selection):
+            meters = _sums.list_meters(db, state.account)
             for day, *period in _periods(
                 db, state, selection, zone if Dimension.DAY in by else None
             ):
-                sources = _sources(db, state, selection, by, period)
+                sources = _source_clauses(db, state, selection, by, period)
                 while some := [*islice(sources, _SOURCES_PER_QUERY)]:
                     union = " UNION ALL ".join(f"SELECT {stored} {each}" for each, _ in some)
                     for row in db.execute(
@@ -195,9 +195,9 @@ def net_amounts(
     column, net = _id_column(by, selection), f"v{_sums.CHARGED} - v{_sums.GIVEN_BACK}"
     found: dict[tuple[UnitId, bytes], int] = {}
     with projection.snapshot() as db:
-        for state in _tracked(projection, selection):
-            period = _clamped(selection.from_ns), _clamped(selection.to_ns)
-            for source, values in _sources(db, state, selection, [by], period):
+        for state in _tracked_accounts(projection, selection):
+            period = _clamp(selection.from_ns), _clamp(selection.to_ns)
+            for source, values in _source_clauses(db, state, selection, [by], period):
                 for each, shift, amount in db.execute(
                     f"SELECT {column}, shift, sum({net}) {source} AND first_value = 0 "
                     f"GROUP BY {column}, shift",
@@ -221,7 +221,9 @@ def largest(
     """
     ranked, *others = [by] if isinstance(by, Dimension) else by
     with projection.snapshot() as db:
-        top = _candidates(db, _tracked(projection, selection), selection, ranked, limit + _SPARE)
+        top = _candidates(
+            db, _tracked_accounts(projection, selection), selection, ranked, limit + _SPARE
+        )
         only: dict[str, Any] = {_FILTERS[ranked]: [each for _, each in top]}
         found = sums(projection, replace(selection, **only), ranked, *others)
     parts: dict[tuple[UnitId, bytes], dict[Group, Sum]] = {key: {} for key in top}
@@ -240,11 +242,11 @@ def _candidates(
     net = f"(v{_sums.CHARGED} - v{_sums.GIVEN_BACK}) * {_sums.APPROXIMATE_WEIGHT}"
     column, period = (
         _id_column(by, selection),
-        (*map(_clamped, (selection.from_ns, selection.to_ns)),),
+        (*map(_clamp, (selection.from_ns, selection.to_ns)),),
     )
     queries, values = [], []
     for state in states:
-        for source, own in _sources(db, state, selection, [by], period):
+        for source, own in _source_clauses(db, state, selection, [by], period):
             queries.append(
                 f"SELECT ? AS unit, {column} AS id, {net} AS net {source} AND first_value = 0"
             )
@@ -283,7 +285,7 @@ def write_invoice_of(
     def lines() -> Iterator[tuple[Exported, _Line, Sum]]:
         for of in accounts:  # one day at a time, so that memory does not grow with the period
             own = Selection([of.account], from_ns, to_ns)
-            for state in _tracked(projection, own):
+            for state in _tracked_accounts(projection, own):
                 for _, start, end in _periods(db, state, own, zone):
                     day = replace(own, from_ns=start, to_ns=end)
                     for side in sorted(Side):
@@ -367,14 +369,14 @@ def check(projection: Projection, account: AccountId) -> Check:
     return Check(bool(agrees) and adds_up, checked_ns)
 
 
-def _tracked(projection: Projection, selection: Selection) -> list[Followed]:
+def _tracked_accounts(projection: Projection, selection: Selection) -> list[Followed]:
     payees = selection.providers if selection.side is Side.CREDIT else None
     accounts = [each for each in selection.accounts if payees is None or each in payees]
     states = map(projection.followed, dict.fromkeys(accounts))
     return [each for each in states if each is not None]
 
 
-def _clamped(number: int) -> int:
+def _clamp(number: int) -> int:
     return max(0, min(number, LAST_NS))
 
 
@@ -403,7 +405,7 @@ def _conditions(selection: Selection, but: Dimension | None = None) -> tuple[str
     return where, values
 
 
-def _tables(selection: Selection, by: Collection[Dimension]) -> list[str]:
+def _summary_tables(selection: Selection, by: Collection[Dimension]) -> list[str]:
     """Returns the tables of sums that can answer a query, the one with the fewest rows first."""
     needed = {_column(each, selection) for each in (*by, *_filters(selection))}
     needed -= {"account", "day", "kind"}
@@ -413,7 +415,7 @@ def _tables(selection: Selection, by: Collection[Dimension]) -> list[str]:
     return [monthly] if selection.customers is None else [monthly, "customer_quarter"]
 
 
-def _sources(
+def _source_clauses(
     db: sqlite3.Connection,
     state: Followed,
     selection: Selection,
@@ -422,7 +424,9 @@ def _sources(
 ) -> Iterator[tuple[str, list[object]]]:
     """Yields the FROM and WHERE clauses that together read a period, with their parameters."""
     where, values = _conditions(selection)
-    for table, start, end in _sums.cover(db, _tables(selection, by), state.account, *period):
+    for table, start, end in _sums.split_period(
+        db, _summary_tables(selection, by), state.account, *period
+    ):
         index, bounds, span = "", "start_ns >= ? AND start_ns < ?", [start, end]
         if table == "charge":
             index, bounds = f"INDEXED BY {_sums.PRIMARY_KEY}", "sequence >= ? AND sequence < ?"
@@ -437,7 +441,7 @@ def _periods(
     db: sqlite3.Connection, state: Followed, selection: Selection, zone: tzinfo | None
 ) -> Iterator[tuple[date | None, int, int]]:
     """Yields the selected period, split into the days with records if there is a zone."""
-    from_ns, to_ns = _clamped(selection.from_ns), _clamped(selection.to_ns)
+    from_ns, to_ns = _clamp(selection.from_ns), _clamp(selection.to_ns)
     if zone is None:
         yield None, from_ns, to_ns
         return
@@ -455,12 +459,14 @@ def _read(
     where, values = _conditions(selection)
     found: list[Charge] = []
     with projection.snapshot() as db:
-        states = _tracked(projection, selection)
-        matches = [set(_matches(db, each, selection, numbers, limit, cited)) for each in states]
+        states = _tracked_accounts(projection, selection)
+        matches = [
+            set(_matching_sequences(db, each, selection, numbers, limit, cited)) for each in states
+        ]
         # A page ends between records: a grant's account and its grantee's can share one.
         newest = set(sorted(set().union(*matches), reverse=True)[:limit])
         for state, own in zip(states, matches, strict=True):
-            meters = _sums.meters_of(db, state.account)
+            meters = _sums.list_meters(db, state.account)
             rows = db.execute(
                 "SELECT sequence, start_ns, kind, customer, "  # noqa: S608 - constants
                 f"{_column(Dimension.PROVIDER, selection)}, model, end_user, cited, "
@@ -470,11 +476,11 @@ def _read(
                 (state.account, *values),
             )
             for _, lines in groupby(rows, itemgetter(0)):
-                found.append(_charge_of(list(lines), state.unit, meters))
+                found.append(_charge_from_rows(list(lines), state.unit, meters))
     return sorted(found, key=lambda each: -each.sequence)
 
 
-def _matches(
+def _matching_sequences(
     db: sqlite3.Connection,
     state: Followed,
     selection: Selection,
@@ -488,15 +494,15 @@ def _matches(
     """
     filters = _filters(selection)
     if selection.customers is None and selection.end_users is not None:
-        filters[Dimension.CUSTOMER] = _sums.customers_of(db, state.account, selection.end_users)
+        filters[Dimension.CUSTOMER] = _sums.list_customers(db, state.account, selection.end_users)
     dimension = next(each for each in _INDEXED if each in filters)
     column, wanted = dimension.value, filters[dimension]
     where, values = _conditions(selection, but=None if cited else dimension)
     if cited:
         column, wanted, where = "cited", [cited], f"{where} AND cited != 0"
-    first = _sums.next_sequence(db, state.account, _clamped(selection.from_ns))
-    end = _sums.next_sequence(db, state.account, _clamped(selection.to_ns))
-    bounds = max(first, _clamped(numbers.start)), min(end, _clamped(numbers.stop))
+    first = _sums.next_sequence(db, state.account, _clamp(selection.from_ns))
+    end = _sums.next_sequence(db, state.account, _clamp(selection.to_ns))
+    bounds = max(first, _clamp(numbers.start)), min(end, _clamp(numbers.stop))
     query = (
         f"SELECT DISTINCT sequence FROM charge INDEXED BY charge_by_{column} "  # noqa: S608
         f"WHERE account = ? AND {column} = ? AND sequence >= ? AND sequence < ? AND {where} "
@@ -507,7 +513,7 @@ def _matches(
             yield sequence
 
 
-def _charge_of(rows: list[tuple[Any, ...]], unit: UnitId, meters: list[bytes]) -> Charge:
+def _charge_from_rows(rows: list[tuple[Any, ...]], unit: UnitId, meters: list[bytes]) -> Charge:
     total = Sum()
     for row in rows:
         _sums.add_row(total, row[8:], meters)

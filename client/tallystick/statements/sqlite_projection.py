@@ -180,7 +180,7 @@ class Projection:
             self._db = sqlite3.connect(path, timeout=_BUSY_S, isolation_level=None)
             self._db.executescript(_PRAGMAS)
             with self.snapshot():
-                version = self._version()
+                version = self._schema_version()
             self._enable_wal()
             if version != _SCHEMA_VERSION:
                 with self._transaction():
@@ -202,7 +202,7 @@ class Projection:
     def close(self) -> None:
         self._db.close()
 
-    def _version(self) -> int:
+    def _schema_version(self) -> int:
         """Returns the file's schema version, or 0 if the file is empty."""
         tables = {name for (name,) in self._db.execute("SELECT name FROM sqlite_master")}
         if not tables:
@@ -236,7 +236,7 @@ class Projection:
                 return
 
     def _upgrade(self) -> None:
-        version = self._version()  # another process may have upgraded the file by now
+        version = self._schema_version()  # another process may have upgraded the file by now
         if version == _MIGRATED_VERSION:
             self._run(_ADDITIONS + _MOVE_COUNTED)
             for account in self.accounts():
@@ -281,7 +281,7 @@ class Projection:
         with self._transaction():
             self._db.execute(
                 "INSERT OR IGNORE INTO account VALUES (?, ?, ?, 0, 0, ?, x'', 0, 0)",
-                (account, owner, unit, _packed(Columns())),
+                (account, owner, unit, _pack_columns(Columns())),
             )
 
     def forget(self, account: AccountId) -> None:
@@ -299,7 +299,7 @@ class Projection:
         with self._transaction():
             if self._require(account).resume_ns != state.resume_ns:
                 return
-            columns = _packed(self.columns_at(account, from_ns))
+            columns = _pack_columns(self.columns_at(account, from_ns))
             lost = account, from_ns, _MAX_INTEGER
             Batch(self._db, account).undo(self.postings(*lost), self.usages(*lost))
             _sums.remove_from(self._db, account, from_ns)
@@ -313,7 +313,7 @@ class Projection:
         if row is None:
             return None
         _, owner, unit, resume_ns, next_sequence, columns, *_ = row
-        return Followed(account, owner, unit, resume_ns, next_sequence, _unpacked(columns))
+        return Followed(account, owner, unit, resume_ns, next_sequence, _unpack_columns(columns))
 
     def book(
         self, account: AccountId, entries: Iterable[HistoryRecord], next_sequence: int
@@ -348,12 +348,17 @@ class Projection:
             columns = Columns(*balances)
             self._db.executemany(
                 "INSERT OR REPLACE INTO day VALUES (?, ?, ?)",
-                [(account, day, _packed(Columns(*closing))) for day, closing in days.items()],
+                [(account, day, _pack_columns(Columns(*closing))) for day, closing in days.items()],
             )
             self._db.execute(
                 "UPDATE account SET resume_ns = ?, next_sequence = ?, columns = ? "
                 "WHERE account = ?",
-                (resume_ns, max(next_sequence, state.next_sequence), _packed(columns), account),
+                (
+                    resume_ns,
+                    max(next_sequence, state.next_sequence),
+                    _pack_columns(columns),
+                    account,
+                ),
             )
 
     def note_check(self, account: AccountId, log_time_ns: int, *, agrees: bool) -> None:
@@ -380,7 +385,7 @@ class Projection:
         """Yields an account's postings in `[from_ns, to_ns)`, in order."""
         bounds = (min(from_ns, _MAX_INTEGER), min(to_ns, _MAX_INTEGER))
         for row in self._db.execute(_SELECT, (account, *bounds)):
-            yield _posting(row)
+            yield _posting_from_row(row)
 
     def usages(self, account: AccountId, from_ns: int, to_ns: int) -> Iterator[Usage]:
         """Yields an account's usage in `[from_ns, to_ns)`, in order."""
@@ -438,7 +443,7 @@ class Projection:
             "SELECT columns FROM day WHERE account = ? AND day < ? ORDER BY day DESC LIMIT 1",
             (account, day),
         ).fetchone()
-        columns = Columns() if row is None else _unpacked(row[0])
+        columns = Columns() if row is None else _unpack_columns(row[0])
         for posting in self.postings(account, day * DAY_NS, at_ns):
             columns = columns.after(posting)
         return columns
@@ -485,7 +490,7 @@ class Projection:
         return found
 
 
-def _posting(row: tuple[Any, ...]) -> Posting:
+def _posting_from_row(row: tuple[Any, ...]) -> Posting:
     sequence, part, timestamp_ns, occurred, cause, side, pending, posted, amount, word, *rest = row
     counterparty, origin, end_state, source, line, grant, model, *rest = rest
     envelope_id, signer, reference, cited = rest
@@ -493,12 +498,12 @@ def _posting(row: tuple[Any, ...]) -> Posting:
         sequence,
         part,
         timestamp_ns,
-        _number(occurred),
+        _decode_number(occurred),
         cause,
         Side(side),
         pending,
         posted,
-        _number(amount),
+        _decode_number(amount),
         Authority(word),
         counterparty,
         origin,
@@ -509,12 +514,12 @@ def _posting(row: tuple[Any, ...]) -> Posting:
         model,
         envelope_id,
         signer,
-        _number(reference),
+        _decode_number(reference),
         cited,
     )
 
 
-def _number(data: bytes) -> int:
+def _decode_number(data: bytes) -> int:
     return int.from_bytes(data, "big")
 
 
@@ -526,7 +531,7 @@ def _integer(value: int) -> int:
     return value
 
 
-def _packed(columns: Columns) -> bytes:
+def _pack_columns(columns: Columns) -> bytes:
     values = (
         columns.debits_pending,
         columns.debits_posted,
@@ -541,6 +546,6 @@ def _packed(columns: Columns) -> bytes:
     return b"".join(value.to_bytes(_AMOUNT_BYTES, "big") for value in values)
 
 
-def _unpacked(data: bytes) -> Columns:
+def _unpack_columns(data: bytes) -> Columns:
     starts = range(0, 4 * _AMOUNT_BYTES, _AMOUNT_BYTES)
     return Columns(*(int.from_bytes(data[at : at + _AMOUNT_BYTES], "big") for at in starts))

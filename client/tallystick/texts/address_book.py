@@ -68,7 +68,7 @@ class AddressBook:
 
     def unit(self, text: str) -> UnitId:
         entry = self.units.get(text)
-        return UnitId(_id(text, "unit", self.units)) if entry is None else entry.id
+        return UnitId(_parse_id(text, "unit", self.units)) if entry is None else entry.id
 
     def symbol(self, unit: UnitId) -> str:
         """Returns a unit's symbol, or "" if it is not in the address book."""
@@ -76,7 +76,7 @@ class AddressBook:
 
     def account(self, text: str) -> AccountId:
         entry = self.accounts.get(text)
-        return AccountId(_id(text, "account", self.accounts)) if entry is None else entry.id
+        return AccountId(_parse_id(text, "account", self.accounts)) if entry is None else entry.id
 
     def account_name(self, account: AccountId) -> str:
         """Returns an account's name, or its hex ID if it has none."""
@@ -85,7 +85,9 @@ class AddressBook:
 
     def principal(self, text: str) -> PrincipalId:
         known = self.principals.get(text)
-        return PrincipalId(_id(text, "principal", self.principals)) if known is None else known
+        return (
+            PrincipalId(_parse_id(text, "principal", self.principals)) if known is None else known
+        )
 
     def principal_name(self, principal: PrincipalId) -> str:
         """Returns a principal's name, or its hex ID if it has none."""
@@ -203,16 +205,16 @@ def _merge(
         if entry == before.get(name):
             continue
         known = there.setdefault(name, entry)
-        if _meaning(known) != _meaning(entry) and not replace:
-            taken.append(f"{name} is {_meaning(known)}, not {_meaning(entry)}")
-        elif _meaning(known) != _meaning(entry) or not _lacks_unit(entry):
+        if _describe_entry(known) != _describe_entry(entry) and not replace:
+            taken.append(f"{name} is {_describe_entry(known)}, not {_describe_entry(entry)}")
+        elif _describe_entry(known) != _describe_entry(entry) or not _lacks_unit(entry):
             there[name] = entry
     for name in before.keys() - mine.keys():
         there.pop(name, None)
     return taken
 
 
-def _meaning(entry: UnitEntry | AccountEntry | PrincipalId) -> str:
+def _describe_entry(entry: UnitEntry | AccountEntry | PrincipalId) -> str:
     """Describes what an entry refers to, for comparisons and error messages."""
     if isinstance(entry, UnitEntry):
         return f"{entry.id.hex()} with {entry.exponent} decimals"
@@ -223,7 +225,7 @@ def _lacks_unit(entry: UnitEntry | AccountEntry | PrincipalId) -> bool:
     return isinstance(entry, AccountEntry) and not entry.unit
 
 
-def _id(text: str, what: str, names: Iterable[str]) -> bytes:
+def _parse_id(text: str, what: str, names: Iterable[str]) -> bytes:
     plain = digits_of(text)
     if not _HEX_ID.fullmatch(plain):
         raise InvalidArgument(
@@ -240,32 +242,34 @@ def _parse(path: Path, text: str) -> AddressBook:
     Raises:
         SavedTextError: The structure is invalid. The message gives the location.
     """
-    book, sections = AddressBook(path), _object(text, (), parse_json(text), _SECTIONS)
+    book, sections = AddressBook(path), _require_object(text, (), parse_json(text), _SECTIONS)
     units, accounts, principals = (
-        _object(text, (name,), sections.get(name, {})) for name in _SECTIONS
+        _require_object(text, (name,), sections.get(name, {})) for name in _SECTIONS
     )
     for symbol, value in units.items():
         keys = ("units", symbol)
-        unit = _object(text, keys, value, ("id", "exponent"))
+        unit = _require_object(text, keys, value, ("id", "exponent"))
         exponent = unit.get("exponent")
         if type(exponent) is not int or not 0 <= exponent <= MAX_UNIT_EXPONENT:
             reason = f"must be a number from 0 to {MAX_UNIT_EXPONENT}"
             raise json_error(text, (*keys, "exponent"), reason)
-        book.units[symbol] = UnitEntry(UnitId(_raw(text, (*keys, "id"), unit.get("id"))), exponent)
+        book.units[symbol] = UnitEntry(
+            UnitId(_parse_hex(text, (*keys, "id"), unit.get("id"))), exponent
+        )
     for name, value in accounts.items():
         keys = ("accounts", name)
-        account = _object(text, keys, value, ("id", "unit"))
+        account = _require_object(text, keys, value, ("id", "unit"))
         held = account.get("unit", "")
         if not isinstance(held, str):
             raise json_error(text, (*keys, "unit"), "must be a unit's symbol in quotes")
-        raw = _raw(text, (*keys, "id"), account.get("id"))
+        raw = _parse_hex(text, (*keys, "id"), account.get("id"))
         book.accounts[name] = AccountEntry(AccountId(raw), held.strip())
     for name, value in principals.items():
-        book.principals[name] = PrincipalId(_raw(text, ("principals", name), value))
+        book.principals[name] = PrincipalId(_parse_hex(text, ("principals", name), value))
     return book
 
 
-def _object(
+def _require_object(
     text: str, keys: tuple[str, ...], value: object, known: Collection[str] = ()
 ) -> dict[str, Any]:
     """Returns `value` if it is a JSON object with only known keys, and raises otherwise.
@@ -280,7 +284,7 @@ def _object(
     return value
 
 
-def _raw(text: str, keys: tuple[str, ...], value: object) -> bytes:
+def _parse_hex(text: str, keys: tuple[str, ...], value: object) -> bytes:
     plain = digits_of(value) if isinstance(value, str) else ""
     if not _HEX_ID.fullmatch(plain):
         raise json_error(text, keys, "must be an id: 32 hexadecimal digits in quotes")

@@ -46,7 +46,7 @@ class ParsedAmount:
 
 
 @dataclass(frozen=True, slots=True)
-class _Meaning:
+class _Interpretation:
     """One possible interpretation of an amount's text."""
 
     whole: str
@@ -70,13 +70,15 @@ def parse_amount(
             decimals.
     """
     plain = " ".join(text.translate(_SAME_AS).split())
-    shown = _shown(text)
+    shown = _quote(text)
     if len(plain) > _MAX_CHARACTERS:
         raise InvalidArgument(f"{shown} is too long for an amount: {len(plain):,} characters.")
     _reject_unsupported_notations(plain, shown, exponents, example)
-    meanings = {each for each in _meanings(plain) if not each.symbol or each.symbol in exponents}
+    meanings = {
+        each for each in _interpretations(plain) if not each.symbol or each.symbol in exponents
+    }
     if not meanings:
-        raise _not_an_amount(plain, shown, exponents, example)
+        raise _invalid_amount_error(plain, shown, exponents, example)
     if not unit and any(not each.symbol for each in meanings) and re.search("[.,]", plain):
         number = plain if _DECIMAL_POINT.fullmatch(plain) else "12.50"
         raise InvalidArgument(
@@ -87,7 +89,7 @@ def parse_amount(
         whole = {each for each in meanings if not each.fraction}
         meanings = whole or meanings  # in a unit without decimals
     if len(meanings) == 1:
-        meanings |= _thousands(next(iter(meanings)), exponents, unit)
+        meanings |= _as_thousands(next(iter(meanings)), exponents, unit)
     if len(meanings) > 1:
         ways = sorted(f"{each.whole}.{each.fraction}".rstrip(".") for each in meanings)
         raise InvalidArgument(
@@ -95,7 +97,7 @@ def parse_amount(
             advice="Omit thousands separators, and use a point for decimals.",
         )
     (meaning,) = meanings
-    return _exact(meaning, meaning.symbol or unit, exponents, shown)
+    return _to_minor_units(meaning, meaning.symbol or unit, exponents, shown)
 
 
 def format_amount(steps: int, symbol: str, exponent: int) -> str:
@@ -110,8 +112,8 @@ def format_amount(steps: int, symbol: str, exponent: int) -> str:
     return f"{sign}{whole}{'.' + fraction if fraction else ''} {symbol}".rstrip()
 
 
-def _exact(
-    meaning: _Meaning, symbol: str, exponents: Mapping[str, int], shown: str
+def _to_minor_units(
+    meaning: _Interpretation, symbol: str, exponents: Mapping[str, int], shown: str
 ) -> ParsedAmount:
     exponent = exponents[symbol] if symbol else 0
     if len(meaning.fraction.rstrip("0")) > exponent:
@@ -126,24 +128,26 @@ def _exact(
     return ParsedAmount(steps, symbol)
 
 
-def _meanings(plain: str) -> Iterator[_Meaning]:
+def _interpretations(plain: str) -> Iterator[_Interpretation]:
     for number, symbol in _split(plain):
         if found := _DECIMAL_POINT.fullmatch(number):
-            yield _Meaning(found[1], found[2] or "", symbol)
+            yield _Interpretation(found[1], found[2] or "", symbol)
             continue
         if found := _DECIMAL_COMMA.fullmatch(number):
-            yield _Meaning(found[1], found[2], symbol)
+            yield _Interpretation(found[1], found[2], symbol)
         if found := _GROUPED.fullmatch(number):
-            yield _Meaning(re.sub("[^0-9]", "", found[1]), found[3] or "", symbol)
+            yield _Interpretation(re.sub("[^0-9]", "", found[1]), found[3] or "", symbol)
 
 
-def _thousands(meaning: _Meaning, exponents: Mapping[str, int], unit: str) -> set[_Meaning]:
+def _as_thousands(
+    meaning: _Interpretation, exponents: Mapping[str, int], unit: str
+) -> set[_Interpretation]:
     """Returns the alternative reading of a number such as `1.000`, with the dot as a thousands
     separator, if plausible.
     """
     exponent = exponents.get(meaning.symbol or unit, MAX_UNIT_EXPONENT)
     if exponent < 3 and meaning.fraction == "000" and _THOUSANDS.fullmatch(meaning.whole):
-        return {_Meaning(f"{meaning.whole}000", "", meaning.symbol)}
+        return {_Interpretation(f"{meaning.whole}000", "", meaning.symbol)}
     return set()
 
 
@@ -177,15 +181,15 @@ def _reject_unsupported_notations(
             f"{shown} is in scientific notation, which is not supported.",
             advice="Write out all digits, such as 1000.",
         )
-    if any(each.symbol in exponents for each in _meanings(plain.upper())) and not any(
-        each.symbol in exponents for each in _meanings(plain)
+    if any(each.symbol in exponents for each in _interpretations(plain.upper())) and not any(
+        each.symbol in exponents for each in _interpretations(plain)
     ):
         raise InvalidArgument(
             f"{shown} has a lowercase unit symbol.", advice=f"Write {plain.upper()}."
         )
 
 
-def _not_an_amount(
+def _invalid_amount_error(
     plain: str, shown: str, exponents: Mapping[str, int], example: str
 ) -> InvalidArgument:
     units = [word for word in plain.split() if word in exponents]
@@ -195,7 +199,7 @@ def _not_an_amount(
             advice="Put quotation marks around an amount that is an option's value: '5 "
             f"{units[-1]}'.",
         )
-    for each in _meanings(plain):
+    for each in _interpretations(plain):
         if _SYMBOL.fullmatch(each.symbol):
             return InvalidArgument(
                 f"The unit {each.symbol} is not in the address book.",
@@ -208,6 +212,6 @@ def _not_an_amount(
     )
 
 
-def _shown(text: str) -> str:
+def _quote(text: str) -> str:
     """Quotes user input for an error message, truncating it if it is long."""
     return repr(text if len(text) <= _SHOWN_CHARACTERS else text[:_SHOWN_CHARACTERS] + "…")

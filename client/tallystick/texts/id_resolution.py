@@ -49,10 +49,10 @@ class NamedIds:
         """
         if self._directory is None:
             return self._book
-        stamp = _stamp(self._book.path) if self._stamp else None
+        stamp = _file_signature(self._book.path) if self._stamp else None
         if stamp is None or stamp != self._stamp:
             self._book = load_book(self._directory)
-            self._stamp = _stamp(self._book.path)
+            self._stamp = _file_signature(self._book.path)
         return self._book
 
     @property
@@ -164,7 +164,7 @@ class NamedIds:
         return symbol, book.units[symbol].exponent
 
 
-def _stamp(path: Path) -> _Stamp | None:
+def _file_signature(path: Path) -> _Stamp | None:
     """Returns a file's inode, modification time and size, or None if it is missing."""
     try:
         stat = path.stat()

@@ -37,11 +37,11 @@ def composed(text: str) -> str:
 def require_name_size(text: str) -> str:
     """Returns `text`, or raises InvalidArgument unless it is 1 to 256 bytes of UTF-8."""
     if not text.isprintable() and any(unicodedata.category(each) == "Cs" for each in text):
-        raise InvalidArgument(f"The name {_shown(text)} is not valid UTF-8.")
+        raise InvalidArgument(f"The name {_quote(text)} is not valid UTF-8.")
     size = len(text.encode("utf-8", "surrogatepass"))
     if not 1 <= size <= MAX_NAME_BYTES:
         raise InvalidArgument(
-            f"Invalid name: {_shown(text)} is {size} bytes long.",
+            f"Invalid name: {_quote(text)} is {size} bytes long.",
             advice=f"Names must be 1 to {MAX_NAME_BYTES} bytes long.",
         )
     return text
@@ -53,26 +53,26 @@ def require_distinct(text: str) -> str:
     """
     if text != text.strip():
         raise InvalidArgument(
-            f"The name {_shown(text)} begins or ends with a space.",
-            advice=f"The space would be invisible. Register {_shown(text.strip())} instead.",
+            f"The name {_quote(text)} begins or ends with a space.",
+            advice=f"The space would be invisible. Register {_quote(text.strip())} instead.",
         )
     for character in text:
         if _is_hidden(character):
             name = unicodedata.name(character, "a control character")
             raise InvalidArgument(
-                f"The name {_shown(text)} contains {name} (U+{ord(character):04X}).",
+                f"The name {_quote(text)} contains {name} (U+{ord(character):04X}).",
                 advice="It could be confused with another name. Remove that character.",
             )
     plain = "".join(map(_without_style, _HYPHEN.sub("-", text)))
     if text != plain:
         raise InvalidArgument(
-            f"The name {_shown(text)} looks like {_shown(plain)}, but uses different characters.",
-            advice=f"Register {_shown(plain)} instead.",
+            f"The name {_quote(text)} looks like {_quote(plain)}, but uses different characters.",
+            advice=f"Register {_quote(plain)} instead.",
         )
     mixed = next((word for word in _WORD.findall(text) if _is_mixed(word)), None)
     if mixed is not None:
         raise InvalidArgument(
-            f"In the name {_shown(text)}, the word {_shown(mixed)} mixes Latin and Cyrillic "
+            f"In the name {_quote(text)}, the word {_quote(mixed)} mixes Latin and Cyrillic "
             "letters.",
             advice="It could be confused with another name. Use only one alphabet in the word.",
         )
@@ -101,5 +101,5 @@ def _is_hidden(character: str) -> bool:
     )
 
 
-def _shown(text: str) -> str:
+def _quote(text: str) -> str:
     return ascii(text) if len(text) <= _SHOWN_CHARACTERS else ascii(text[:_SHOWN_CHARACTERS]) + "…"

@@ -9,7 +9,7 @@ import re
 from collections.abc import Callable
 from typing import Final, TypeVar
 
-from tallystick_ledger.config.text_files import decode_text, tidy_lines
+from tallystick_ledger.config.text_files import decode_text, strip_lines
 
 _T = TypeVar("_T")
 _QUOTED: Final = re.compile(r"^> ?", re.MULTILINE)
@@ -29,9 +29,9 @@ def parse_sent(data: bytes, parse: Callable[[str], _T]) -> _T:
 
 def restored(text: str) -> str:
     """Undoes email quoting, dash substitution and line wrapping in a proof's text."""
-    text = tidy_lines(text)
+    text = strip_lines(text)
     if all(line.startswith(">") for line in text.splitlines()):
-        text = tidy_lines(_QUOTED.sub("", text))
+        text = strip_lines(_QUOTED.sub("", text))
     lines: list[str] = []
     for line in _DASH.sub("\N{EM DASH} ", text).split("\n"):
         if lines and _is_folded(lines[-1]):

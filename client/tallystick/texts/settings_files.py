@@ -14,14 +14,14 @@ _ADDRESS: Final = re.compile(r"(\[[0-9a-fA-F:.]+\]|[^:/\[\]]+):([0-9]{1,5})")
 _MAX_PORT: Final = 65_535
 
 
-def _address(text: str) -> str:
+def _check_address(text: str) -> str:
     found = _ADDRESS.fullmatch(text)
     if found is None or int(found[2]) > _MAX_PORT:
         raise ValueError(f"must be HOST:PORT, such as 127.0.0.1:8080, not {text!r}")
     return text
 
 
-Address = Annotated[str, AfterValidator(_address)]
+Address = Annotated[str, AfterValidator(_check_address)]
 
 
 def listen(address: str, who: str, advice: str) -> tuple[socket.socket, str]:
@@ -58,7 +58,7 @@ class Section(BaseModel):
 _S = TypeVar("_S", bound=Section)
 
 
-def checked(kind: type[_S], fields: Mapping[str, object], where: str) -> _S:
+def validate_settings(kind: type[_S], fields: Mapping[str, object], where: str) -> _S:
     """Validates settings against a Pydantic model. `where` tells the error message where the
     settings came from.
 

@@ -76,12 +76,12 @@ def write_text(path: Path, text: str, *, mode: int | None = None, replace: bool 
     if replace and _is_special(path):
         path.write_text(text, encoding="utf-8", newline="\n")
         return
-    with replacing(path, mode=mode, usual=0o666, replace=replace) as new:
+    with atomic_replace(path, mode=mode, usual=0o666, replace=replace) as new:
         new.write_text(text, encoding="utf-8", newline="\n")
 
 
 @contextmanager
-def replacing(
+def atomic_replace(
     path: Path, *, mode: int | None = None, usual: int = 0o600, replace: bool = True
 ) -> Iterator[Path]:
     """Yields a temporary path that atomically replaces `path` if the `with` body succeeds.
@@ -111,7 +111,7 @@ def replacing(
         if replace:
             new.replace(path)
         else:
-            _link(new, path)
+            _move_exclusive(new, path)
     finally:
         new.unlink(missing_ok=True)
     sync_directory(path.parent)
@@ -174,7 +174,7 @@ def _lock_on_windows(descriptor: int) -> None:
             return
 
 
-def _link(temporary: Path, path: Path) -> None:
+def _move_exclusive(temporary: Path, path: Path) -> None:
     """Moves the temporary file to `path`, or raises FileExistsError if `path` already exists."""
     try:
         os.link(temporary, path)  # atomic: the file appears with its full content

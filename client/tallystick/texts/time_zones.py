@@ -19,7 +19,7 @@ _HEAD: Final = "# version "
 @cache
 def database() -> str:
     """Returns the version of the tz database in use, such as `2025b`."""
-    return max(_version_in(_package()), _of_system())
+    return max(_read_version(_tzdata_package()), _system_version())
 
 
 @cache
@@ -30,23 +30,23 @@ def time_zone(name: str) -> zoneinfo.ZoneInfo:
         LookupError, ValueError, OSError: The zone does not exist.
     """
     zone = zoneinfo.ZoneInfo(name)
-    file = _package().joinpath(*name.split("/"))
-    if database() == _of_system() or not file.is_file():
+    file = _tzdata_package().joinpath(*name.split("/"))
+    if database() == _system_version() or not file.is_file():
         return zone
     with file.open("rb") as opened:
         return zoneinfo.ZoneInfo.from_file(opened, key=name)
 
 
-def _package() -> Traversable:
+def _tzdata_package() -> Traversable:
     return files("tzdata").joinpath("zoneinfo")
 
 
 @cache
-def _of_system() -> str:
-    return next(filter(None, map(_version_in, map(Path, zoneinfo.TZPATH))), "")
+def _system_version() -> str:
+    return next(filter(None, map(_read_version, map(Path, zoneinfo.TZPATH))), "")
 
 
-def _version_in(folder: Traversable) -> str:
+def _read_version(folder: Traversable) -> str:
     try:
         with folder.joinpath(_FILE).open(encoding="ascii") as file:
             head = file.readline()

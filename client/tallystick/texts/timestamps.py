@@ -63,8 +63,8 @@ def parse_instant(text: str, zone: tzinfo = UTC) -> TimestampNs:
     found = match.groupdict(default="")
     offset = found["offset"] or found["day_offset"]
     try:
-        local = _local(found)
-        zone = _fixed(offset) if offset else zone
+        local = _naive_datetime(found)
+        zone = _fixed_offset_zone(offset) if offset else zone
     except ValueError as error:
         raise InvalidArgument(f"Invalid date {text!r}: {error}.", advice=_ADVICE) from error
     if found["hour"] or found["clock"]:
@@ -113,7 +113,7 @@ def month_of(at_ns: int, zone: tzinfo = UTC) -> tuple[TimestampNs, TimestampNs]:
     return start_of(first, zone), start_of(following, zone)
 
 
-def _local(found: Mapping[str, str]) -> datetime:
+def _naive_datetime(found: Mapping[str, str]) -> datetime:
     """Builds a naive datetime from the fields of a timestamp's regex match.
 
     Raises:
@@ -132,7 +132,7 @@ def _local(found: Mapping[str, str]) -> datetime:
     return datetime(*numbers)  # type: ignore[arg-type]  # noqa: DTZ001 - the zone is added to it
 
 
-def _fixed(offset: str) -> tzinfo:
+def _fixed_offset_zone(offset: str) -> tzinfo:
     """Converts a UTC offset such as `+02:00` to a fixed time zone.
 
     Raises:

@@ -34,7 +34,7 @@ def make(name: str, since: datetime, until: datetime) -> ZoneTable:
         zone = time_zone(name)
     except (LookupError, ValueError, OSError) as error:
         raise InvalidArgument(f"Unknown time zone: {name!r}.") from error
-    start, end = _seconds(since), _seconds(until)
+    start, end = _unix_seconds(since), _unix_seconds(until)
     if not 0 <= start < end:
         raise InvalidArgument(
             "A time zone table must start in 1970 or later, and must end after it starts."
@@ -44,7 +44,7 @@ def make(name: str, since: datetime, until: datetime) -> ZoneTable:
     while at < end:
         following = min(at + _STEP_S, end)
         if _offset_s(zone, following) != offset:
-            at = _change(zone, at, following)
+            at = _next_transition(zone, at, following)
             offset = _offset_s(zone, at)
             if at < end:
                 transitions.append((TimestampNs(at * SECOND_NS), offset))
@@ -61,7 +61,7 @@ def make(name: str, since: datetime, until: datetime) -> ZoneTable:
     )
 
 
-def _change(zone: ZoneInfo, before: int, after: int) -> int:
+def _next_transition(zone: ZoneInfo, before: int, after: int) -> int:
     """Returns the first second after `before` at which the zone's UTC offset changes, found by
     bisection.
     """
@@ -80,7 +80,7 @@ def _offset_s(zone: ZoneInfo, second: int) -> int:
     return offset.days * _STEP_S + offset.seconds
 
 
-def _seconds(moment: datetime) -> int:
+def _unix_seconds(moment: datetime) -> int:
     if moment.tzinfo is None:
         raise InvalidArgument("The datetime must have a time zone.")
     difference = moment - _EPOCH

@@ -16,7 +16,7 @@ _LOG: Final = logging.getLogger("tallystick")
 _T = TypeVar("_T")
 
 
-class Charged(Protocol):
+class UncapturedHold(Protocol):
     """A hold whose observed usage must be captured before the client closes."""
 
     id: HoldId
@@ -30,9 +30,9 @@ class BackgroundTasks:
 
     def __init__(self) -> None:
         self._tasks: set[asyncio.Task[Any]] = set()
-        self._uncharged: dict[Charged, None] = {}  # an ordered set
+        self._uncharged: dict[UncapturedHold, None] = {}  # an ordered set
 
-    def begin(self, work: Coroutine[Any, Any, _T]) -> "asyncio.Task[_T]":
+    def spawn(self, work: Coroutine[Any, Any, _T]) -> "asyncio.Task[_T]":
         """Starts a background task that `close` will wait for. The caller must handle the task's
         errors.
         """
@@ -43,25 +43,25 @@ class BackgroundTasks:
 
     def start(self, work: Coroutine[Any, Any, object], what: str) -> None:
         """Starts a tracked task, and logs any failure under the description `what`."""
-        self.begin(work).add_done_callback(lambda done: _report(done, what))
+        self.spawn(work).add_done_callback(lambda done: _on_task_done(done, what))
 
     async def run_shielded(self, work: Coroutine[Any, Any, _T], what: str) -> _T:
         """Awaits `work`, which keeps running even if the caller is cancelled."""
-        task = self.begin(work)
+        task = self.spawn(work)
         try:
             return await asyncio.shield(task)
         except asyncio.CancelledError:
-            task.add_done_callback(lambda done: _report(done, what))
+            task.add_done_callback(lambda done: _on_task_done(done, what))
             raise
 
-    def owes(self, hold: Charged) -> None:
+    def track_hold(self, hold: UncapturedHold) -> None:
         """Registers a hold to be captured and closed when the client closes."""
         self._uncharged[hold] = None
 
-    def charged(self, hold: Charged) -> None:
+    def charged(self, hold: UncapturedHold) -> None:
         self._uncharged.pop(hold, None)
 
-    def forget(self) -> None:
+    def clear(self) -> None:
         """Drops all tracked tasks and holds. Used when they belong to a previous event loop."""
         self._tasks.clear()
         self._uncharged.clear()
@@ -75,12 +75,12 @@ class BackgroundTasks:
             await asyncio.wait(self._tasks, timeout=timeout_s)
 
 
-def _report(task: "asyncio.Task[Any]", what: str) -> None:
+def _on_task_done(task: "asyncio.Task[Any]", what: str) -> None:
     error = None if task.cancelled() else task.exception()
     if error is not None:
-        report(what, error)
+        log_failure(what, error)
 
 
-def report(what: str, error: BaseException) -> None:
+def log_failure(what: str, error: BaseException) -> None:
     """Logs a background task's failure when no caller is left to receive the exception."""
     _LOG.error("%s failed after its caller had gone: %s", what, error)

@@ -35,11 +35,11 @@ from tallystick.transport.submit_outcomes import (
     FULL,
     STATE_DEPENDENT_CODES,
     Lookup,
+    PendingEnvelope,
     Step,
-    Waiting,
-    gist,
+    comparison_key,
     is_done,
-    note_rpc_failure,
+    record_rpc_failure,
 )
 from tallystick.transport.submit_retry_loop import Delivery
 from tallystick_ledger.codes import FIRST_RESULT_CODE, Code
@@ -106,9 +106,9 @@ class SubmitStream(Delivery[MessageOutcome]):
         """
         super().__init__(pool, surroundings, attempt_timeout_s)
         self._lookup = lookup
-        self._judged: dict[asyncio.Task[None], Waiting[MessageOutcome]] = {}
+        self._judged: dict[asyncio.Task[None], PendingEnvelope[MessageOutcome]] = {}
         self._slots = asyncio.Semaphore(limits.STREAM_WINDOW)
-        self._unanswered: list[Waiting[MessageOutcome]] = []  # oldest first
+        self._unanswered: list[PendingEnvelope[MessageOutcome]] = []  # oldest first
         self._changed = asyncio.Event()
         self._backoff = Backoff(surroundings.jitter)
         self._runner: asyncio.Task[None] | None = None
@@ -160,9 +160,9 @@ class SubmitStream(Delivery[MessageOutcome]):
         future: asyncio.Future[MessageOutcome] = asyncio.get_running_loop().create_future()
         future.add_done_callback(lambda _: self._slots.release())
         stored = replace(first, envelope=message)
-        sent = Waiting(stored, future, self.give_up_at(first), is_lone=self._pool.is_lone)
+        sent = PendingEnvelope(stored, future, self.give_up_at(first), is_lone=self._pool.is_lone)
         self._unanswered.append(sent)
-        self._alarm.watch(sent.give_up_at)
+        self._alarm.schedule(sent.give_up_at)
         self._changed.set()
         return future
 
@@ -172,39 +172,39 @@ class SubmitStream(Delivery[MessageOutcome]):
             *(asyncio.shield(sent.future) for sent in self._open()), return_exceptions=True
         )
 
-    def _open(self) -> list[Waiting[MessageOutcome]]:
+    def _open(self) -> list[PendingEnvelope[MessageOutcome]]:
         return [*self._unanswered, *self._judged.values()]
 
     async def _run(self) -> None:
         """Delivers pending messages until the task is cancelled."""
         while True:
-            await self._until_unanswered()
+            await self._wait_for_pending()
             await self._deliver(self._unanswered, self._backoff)
 
-    async def _until_unanswered(self) -> None:
+    async def _wait_for_pending(self) -> None:
         while not self._unanswered:
             self._changed.clear()
             await self._changed.wait()
 
-    async def _attempt(self, node: Node, batch: list[Waiting[MessageOutcome]]) -> Step:
+    async def _attempt(self, node: Node, batch: list[PendingEnvelope[MessageOutcome]]) -> Step:
         """Streams pending messages to one node until a failure requires a retry."""
         call: _Call = node.submit_stream()
         writer = asyncio.get_running_loop().create_task(self._write(call))
         try:
             while True:
-                await self._until_unanswered()
+                await self._wait_for_pending()
                 async with asyncio.timeout(self._attempt_timeout_s):
                     response = await call.read()
                 if not isinstance(response, wire.SubmitResponse):
-                    return _broken(batch, f"{node.address} ended the stream")
-                step = self._take_answer(response, node.address)
+                    return _record_stream_failure(batch, f"{node.address} ended the stream")
+                step = self._handle_response(response, node.address)
                 if step is not None:
                     return step
         except TimeoutError:
-            self._pool.silent(node)
-            return _broken(batch, f"{node.address} did not respond in time")
+            self._pool.on_unresponsive(node)
+            return _record_stream_failure(batch, f"{node.address} did not respond in time")
         except (asyncio.InvalidStateError, grpc.aio.UsageError) as error:
-            return _broken(batch, f"{node.address}: {error}")
+            return _record_stream_failure(batch, f"{node.address}: {error}")
         finally:
             writer.cancel()
             call.cancel()
@@ -222,13 +222,13 @@ class SubmitStream(Delivery[MessageOutcome]):
                 sent.under_way = True
                 await call.write(sent.stored.envelope)
 
-    def _take_answer(self, response: wire.SubmitResponse, source: str) -> Step | None:
+    def _handle_response(self, response: wire.SubmitResponse, source: str) -> Step | None:
         """Applies a response to the oldest pending message. Returns a retry decision (`Step`) if
         the message must be resent.
         """
-        codes = codes_of(response)
+        codes = status_codes(response)
         if not codes or not self._unanswered:
-            return _broken(self._unanswered, "a node's response is malformed")
+            return _record_stream_failure(self._unanswered, "a node's response is malformed")
         sent = self._unanswered[0]
         again = codes & ELSEWHERE
         if not again and not (sent.doubt and codes & STATE_DEPENDENT_CODES):
@@ -238,7 +238,7 @@ class SubmitStream(Delivery[MessageOutcome]):
             if outcome.ok or sent.is_lone or self._lookup is None:
                 sent.succeed(outcome)
             else:
-                confirmation = self._confirm(sent, outcome, source, self._lookup)
+                confirmation = self._confirm_rejections(sent, outcome, source, self._lookup)
                 task = asyncio.get_running_loop().create_task(confirmation)
                 self._judged[task] = sent
                 task.add_done_callback(self._judged.pop)
@@ -247,7 +247,7 @@ class SubmitStream(Delivery[MessageOutcome]):
         sent.under_way = Code.UNAVAILABLE in again
         names = ", ".join(Code(code).name for code in sorted(again))
         why = names or ("a rejection that does not rule out an earlier attempt")
-        _broken(self._unanswered, FULL if response.storage_full else why)
+        _record_stream_failure(self._unanswered, FULL if response.storage_full else why)
         return Step(
             node_failed=Code.UNAVAILABLE in again,
             not_leader=Code.NOT_LEADER in again,
@@ -255,9 +255,9 @@ class SubmitStream(Delivery[MessageOutcome]):
             retry_after_s=response.retry_after_ms / 1000,
         )
 
-    async def _confirm(
+    async def _confirm_rejections(
         self,
-        sent: Waiting[MessageOutcome],
+        sent: PendingEnvelope[MessageOutcome],
         outcome: MessageOutcome,
         source: str,
         lookup: Lookup,
@@ -270,7 +270,7 @@ class SubmitStream(Delivery[MessageOutcome]):
                 if is_done(verdict) or (isinstance(verdict, Refused) and is_broken(envelope)):
                     continue
                 second = await lookup(Stored.from_bytes(envelope), verdict, source)
-                if gist(second) != gist(verdict):
+                if comparison_key(second) != comparison_key(verdict):
                     return
             sent.succeed(outcome)
         finally:
@@ -278,7 +278,7 @@ class SubmitStream(Delivery[MessageOutcome]):
             sent.give_up(f"{source} rejected part of it, and no other node confirmed that")
 
 
-def codes_of(response: wire.SubmitResponse) -> set[int]:
+def status_codes(response: wire.SubmitResponse) -> set[int]:
     """Returns the distinct status codes of the envelopes in a response. The result is empty if the
     response is malformed.
     """
@@ -291,5 +291,5 @@ def codes_of(response: wire.SubmitResponse) -> set[int]:
     return {row[0] for row in OUTCOME.iter_unpack(response.outcomes)}
 
 
-def _broken(batch: list[Waiting[MessageOutcome]], cause: str) -> Step:
-    return note_rpc_failure(batch, ConnectionFailed(cause))
+def _record_stream_failure(batch: list[PendingEnvelope[MessageOutcome]], cause: str) -> Step:
+    return record_rpc_failure(batch, ConnectionFailed(cause))

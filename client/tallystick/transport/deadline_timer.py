@@ -22,20 +22,20 @@ class DeadlineTimer:
         self._timer: asyncio.TimerHandle | None = None
         self._due_s = math.inf
 
-    def watch(self, due_s: float) -> None:
+    def schedule(self, due_s: float) -> None:
         """Ensures that the timer fires no later than `due_s`, in event loop time."""
         if due_s < self._due_s:
             self.cancel()
             self._due_s = due_s
-            self._timer = asyncio.get_running_loop().call_at(due_s, self._ring)
+            self._timer = asyncio.get_running_loop().call_at(due_s, self._fire)
 
     def cancel(self) -> None:
         if self._timer is not None:
             self._timer.cancel()
         self._timer, self._due_s = None, math.inf
 
-    def _ring(self) -> None:
+    def _fire(self) -> None:
         # a timer can fire slightly early
         now_s = max(asyncio.get_running_loop().time(), self._due_s)
         self.cancel()
-        self.watch(self._end_late(now_s))
+        self.schedule(self._end_late(now_s))

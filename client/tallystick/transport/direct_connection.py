@@ -64,12 +64,12 @@ class DirectConnection(asyncio.Protocol):
         self._has_answered = False
         self._transport: SecureTransport | None = None
         self._unanswered: deque[_PendingRequest] = deque()
-        self._alarm = DeadlineTimer(self._end_late)
+        self._alarm = DeadlineTimer(self._expire_overdue)
         self._cutter = FrameDecoder(limits.MAX_GRPC_MESSAGE_BYTES)
         self._loop = asyncio.get_running_loop()
         self._asked_s = self._heard_s = self._loop.time()
 
-    def takes(self, size_bytes: int) -> bool:
+    def can_send(self, size_bytes: int) -> bool:
         """Whether the connection is open and accepts a message of this size."""
         is_open = self._transport is not None and not self._transport.is_closing()
         return is_open and size_bytes <= wire.MAX_LINK_MESSAGE_BYTES
@@ -82,13 +82,13 @@ class DirectConnection(asyncio.Protocol):
             grpc.aio.AioRpcError: The connection is closed.
         """
         if self._transport is None:
-            fail(grpc.StatusCode.UNAVAILABLE, "the direct connection is closed")
+            raise_rpc_error(grpc.StatusCode.UNAVAILABLE, "the direct connection is closed")
         self._transport.write(len(message).to_bytes(LENGTH_BYTES, "little") + message)
         self.is_mute = not self._has_answered
         self._asked_s = now_s = self._loop.time()
         asked = _PendingRequest(asyncio.Future(loop=self._loop), now_s, now_s + timeout_s)
         self._unanswered.append(asked)
-        self._alarm.watch(asked.due_s)
+        self._alarm.schedule(asked.due_s)
         return asked.answer
 
     def end(self) -> None:
@@ -97,37 +97,39 @@ class DirectConnection(asyncio.Protocol):
             self._transport.abort()
             self.connection_lost(None)
 
-    def _end_late(self, now_s: float) -> float:
+    def _expire_overdue(self, now_s: float) -> float:
         for asked in tuple(self._unanswered):
             if asked.due_s <= now_s and not asked.answer.done():
                 asked.end(
-                    error_of(grpc.StatusCode.DEADLINE_EXCEEDED, "timed out waiting for a response")
+                    make_rpc_error(
+                        grpc.StatusCode.DEADLINE_EXCEEDED, "timed out waiting for a response"
+                    )
                 )
                 if self._heard_s < asked.sent_s:  # nothing at all was received since
                     self.end()
         open_ = (each.due_s for each in self._unanswered if not each.answer.done())
         return min(open_, default=math.inf)
 
-    def _end_if_idle(self) -> None:
+    def _close_if_idle(self) -> None:
         idle_s = self._loop.time() - self._asked_s
         if self._transport is None:
             return
         if idle_s >= limits.LINK_IDLE_S and not self._unanswered:
             self.end()
         else:
-            self._loop.call_later(max(1.0, limits.LINK_IDLE_S - idle_s), self._end_if_idle)
+            self._loop.call_later(max(1.0, limits.LINK_IDLE_S - idle_s), self._close_if_idle)
 
     # asyncio.Protocol callbacks.
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast("SecureTransport", transport)
-        self._loop.call_later(limits.LINK_IDLE_S, self._end_if_idle)
+        self._loop.call_later(limits.LINK_IDLE_S, self._close_if_idle)
 
     def data_received(self, data: bytes) -> None:
         """Decodes responses and matches them to pending requests, in order."""
         self._heard_s = self._loop.time()
-        for message in self._cutter.cut(data):
-            self._answered(message)
+        for message in self._cutter.feed(data):
+            self._on_response(message)
         if self._cutter.is_broken:
             self.end()
 
@@ -138,10 +140,10 @@ class DirectConnection(asyncio.Protocol):
         self.ended.set()
         while self._unanswered:
             self._unanswered.popleft().end(
-                error_of(grpc.StatusCode.UNAVAILABLE, "the node closed the connection")
+                make_rpc_error(grpc.StatusCode.UNAVAILABLE, "the node closed the connection")
             )
 
-    def _answered(self, message: bytes) -> None:
+    def _on_response(self, message: bytes) -> None:
         if not self._unanswered:
             self.end()
             return
@@ -149,7 +151,7 @@ class DirectConnection(asyncio.Protocol):
         try:
             response = wire.decode_submit_response(message)
         except wire.WireError as error:
-            asked.end(error_of(grpc.StatusCode.INTERNAL, f"invalid response: {error}"))
+            asked.end(make_rpc_error(grpc.StatusCode.INTERNAL, f"invalid response: {error}"))
         else:
             self._has_answered, self.is_mute = True, False
             asked.end(response)
@@ -166,25 +168,25 @@ async def open_link(address: str, port: int, tls: bytes, name: str) -> DirectCon
     """
     host = address.rpartition(":")[0].strip("[]")
     link = DirectConnection()
-    secure = SecureTransport(link, _context(tls), name or host, None)
+    secure = SecureTransport(link, _tls_context(tls), name or host, None)
     async with asyncio.timeout(limits.CONNECT_TIMEOUT_S):
         await asyncio.get_running_loop().create_connection(lambda: secure, host, port)
-        await secure.shake_hands()
+        await secure.handshake()
     return link
 
 
 @lru_cache(maxsize=16)
-def _context(tls: bytes) -> ssl.SSLContext:
+def _tls_context(tls: bytes) -> ssl.SSLContext:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.minimum_version = ssl.TLSVersion.TLSv1_3
     context.load_verify_locations(cadata=tls.decode("ascii"))
     return context
 
 
-def error_of(code: grpc.StatusCode, details: str) -> grpc.aio.AioRpcError:
+def make_rpc_error(code: grpc.StatusCode, details: str) -> grpc.aio.AioRpcError:
     nothing = grpc.aio.Metadata()
     return grpc.aio.AioRpcError(code, nothing, nothing, details=details)
 
 
-def fail(code: grpc.StatusCode, details: str) -> NoReturn:
-    raise error_of(code, details)
+def raise_rpc_error(code: grpc.StatusCode, details: str) -> NoReturn:
+    raise make_rpc_error(code, details)

@@ -40,7 +40,7 @@ class Connections(Protocol):
     def loop(self) -> asyncio.AbstractEventLoop | None:
         """The event loop that the connections use or last used, or None."""
 
-    def let_go(self) -> None:
+    def drop_connections(self) -> None:
         """Drops all connections. Runs on their event loop's thread, unless that loop has
         stopped.
         """
@@ -49,7 +49,7 @@ class Connections(Protocol):
 _ALL: Final["weakref.WeakSet[Connections]"] = weakref.WeakSet()
 
 
-class _Process:
+class _ForkHandlers:
     """The fork handlers and their per-process state.
 
     Attributes:
@@ -62,21 +62,21 @@ class _Process:
         self.lost_grpc = False
         self._grpc_runs = False
 
-    def before(self) -> None:
+    def before_fork(self) -> None:
         """Drops all connections and waits for gRPC's threads to exit before a fork."""
         connected = [(each, each.loop) for each in list(_ALL)]
         blocked = set[asyncio.AbstractEventLoop | None]()
         for each, loop in connected:
-            turns = (each.let_go, *[_do_nothing] * _TURNS_TO_CANCEL)
+            turns = (each.drop_connections, *[_do_nothing] * _TURNS_TO_CANCEL)
             if loop in blocked:
-                _in_loop(loop, each.let_go, 0.0)
-            elif not all(_in_loop(loop, work, _TURN_TIMEOUT_S) for work in turns):
+                _run_on_loop(loop, each.drop_connections, 0.0)
+            elif not all(_run_on_loop(loop, work, _TURN_TIMEOUT_S) for work in turns):
                 blocked.add(loop)
         self.may_open.acquire()
-        self._grpc_runs = _outlives(_END_TIMEOUT_S if connected else 0.0)
+        self._grpc_runs = _grpc_outlives_wait(_END_TIMEOUT_S if connected else 0.0)
         for loop in {loop for _, loop in connected} - (blocked if self._grpc_runs else set()):
             # A loop that is still closing a channel would leave a lock held in the child.
-            _in_loop(loop, _do_nothing, _TURN_TIMEOUT_S)
+            _run_on_loop(loop, _do_nothing, _TURN_TIMEOUT_S)
 
     def after_in_parent(self) -> None:
         self.may_open.release()
@@ -90,21 +90,21 @@ class _Process:
         _ALL.clear()
 
 
-_PROCESS: Final = _Process()
+_PROCESS: Final = _ForkHandlers()
 if hasattr(os, "register_at_fork"):  # Windows cannot fork
     os.register_at_fork(
-        before=_PROCESS.before,
+        before=_PROCESS.before_fork,
         after_in_parent=_PROCESS.after_in_parent,
         after_in_child=_PROCESS.after_in_child,
     )
 
 
-def watch(connections: Connections) -> None:
+def register(connections: Connections) -> None:
     """Registers connections to be dropped before the next fork."""
     _ALL.add(connections)
 
 
-def may_open() -> threading.Lock:
+def channel_open_lock() -> threading.Lock:
     """Returns the lock that must be held while opening a gRPC channel."""
     return _PROCESS.may_open
 
@@ -126,7 +126,7 @@ def running_loop() -> asyncio.AbstractEventLoop | None:
         return None
 
 
-def _in_loop(
+def _run_on_loop(
     loop: asyncio.AbstractEventLoop | None, work: Callable[[], None], patience_s: float
 ) -> bool:
     """Runs `work` on a loop's thread, and returns whether it finished in time.
@@ -152,25 +152,25 @@ def _do_nothing() -> None:
     """Does nothing. Used to wait for one iteration of an event loop."""
 
 
-def _outlives(patience_s: float) -> bool:
+def _grpc_outlives_wait(patience_s: float) -> bool:
     """Whether gRPC's threads are still running after up to `patience_s` seconds."""
-    if patience_s and _grpc_runs():
+    if patience_s and _is_grpc_running():
         gc.collect()  # exception tracebacks keep channels alive
     give_up_at = time.monotonic() + patience_s
-    while _grpc_runs():
+    while _is_grpc_running():
         if time.monotonic() >= give_up_at:
             return True
         time.sleep(_POLL_S)
     return False
 
 
-def _grpc_runs() -> bool:
+def _is_grpc_running() -> bool:
     if any("_poll_wrapper" in thread.name for thread in threading.enumerate()):
         return True
-    return any(_name(thread).startswith(_GRPC_THREADS) for thread in _THREADS.glob("*/comm"))
+    return any(_thread_name(thread).startswith(_GRPC_THREADS) for thread in _THREADS.glob("*/comm"))
 
 
-def _name(thread: Path) -> str:
+def _thread_name(thread: Path) -> str:
     try:
         return thread.read_text()
     except OSError:  # the thread has just exited

@@ -43,7 +43,7 @@ def is_patched() -> bool:
 
 
 def start_loop() -> asyncio.AbstractEventLoop:
-    loop = _Loop(_original("selectors", "DefaultSelector")())
+    loop = _Loop(_unpatched("selectors", "DefaultSelector")())
     _start_thread(loop.run_forever)
     return loop
 
@@ -83,7 +83,7 @@ def start(coroutine: Coroutine[Any, Any, _T], loop: asyncio.AbstractEventLoop) -
     return future
 
 
-async def in_thread(function: Callable[[], _T]) -> _T:
+async def run_in_thread(function: Callable[[], _T]) -> _T:
     loop = asyncio.get_running_loop()
     ended: asyncio.Future[_T] = loop.create_future()
     results: list[_T] = []
@@ -136,7 +136,7 @@ class _Loop(asyncio.SelectorEventLoop):
     def run_in_executor(
         self, _executor: object, func: Callable[[*_Arguments], _T], *args: *_Arguments
     ) -> "asyncio.Future[_T]":
-        return self.create_task(in_thread(lambda: func(*args)))
+        return self.create_task(run_in_thread(lambda: func(*args)))
 
     async def getaddrinfo(
         self,
@@ -152,8 +152,8 @@ class _Loop(asyncio.SelectorEventLoop):
 
         gevent's resolver would start a hub in each thread.
         """
-        look_up = _original("_socket", "getaddrinfo")
-        return await in_thread(lambda: look_up(host, port, family, type, proto, flags))
+        look_up = _unpatched("_socket", "getaddrinfo")
+        return await run_in_thread(lambda: look_up(host, port, family, type, proto, flags))
 
 
 class _RealThread:
@@ -168,8 +168,8 @@ class _RealThread:
 
 
 def _start_thread(work: Callable[[], object]) -> None:
-    _original("_thread", "start_new_thread")(work, ())
+    _unpatched("_thread", "start_new_thread")(work, ())
 
 
-def _original(module: str, name: str) -> Any:  # noqa: ANN401 - whatever gevent has kept
+def _unpatched(module: str, name: str) -> Any:  # noqa: ANN401 - whatever gevent has kept
     return sys.modules["gevent.monkey"].get_original(module, name)

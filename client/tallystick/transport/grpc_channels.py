@@ -64,7 +64,7 @@ def dial(address: str, tls: Trust, name: str = "") -> grpc.aio.Channel:
     options = (*_OPTIONS, ("grpc.enable_http_proxy", int(not is_this_machine(address))))
     if name:
         options = (*options, ("grpc.ssl_target_name_override", name))
-    with fork_safety.may_open():
+    with fork_safety.channel_open_lock():
         if tls is None:
             return grpc.aio.insecure_channel(address, options=options)
         credentials = grpc.ssl_channel_credentials(tls) if isinstance(tls, bytes) else tls
@@ -73,12 +73,12 @@ def dial(address: str, tls: Trust, name: str = "") -> grpc.aio.Channel:
 
 def is_this_machine(address: str) -> bool:
     """Whether an address refers to the local machine."""
-    host = _host(address)
+    host = _parse_host(address)
     if host.split(".")[0] in _LOOPBACK_NAMES or host.endswith(".localhost"):
         return True
     if host == socket.gethostname().lower() or _LOOPBACK_V4.fullmatch(host):
         return True
-    ip = _ip(host)
+    ip = _parse_ip(host)
     return ip is not None and (ip.is_loopback or ip.is_unspecified)
 
 
@@ -88,9 +88,9 @@ def proxy_variable(address: str) -> str:
     if not variable or not os.environ[variable] or is_this_machine(address):
         return ""
     exceptions = next((os.environ[name] for name in _EXCEPTION_VARIABLES if name in os.environ), "")
-    host = _host(address)
+    host = _parse_host(address)
     listed = (each.strip().lower() for each in exceptions.split(","))
-    return "" if any(_matches(host, each) for each in listed if each) else variable
+    return "" if any(_matches_no_proxy(host, each) for each in listed if each) else variable
 
 
 def proxy_advice(address: str) -> str:
@@ -102,16 +102,16 @@ def proxy_advice(address: str) -> str:
         return ""
     return (
         f"The environment variable {variable} sends this connection through a proxy. Check that "
-        f"the proxy allows it, or add {_host(address)} to no_proxy to connect directly."
+        f"the proxy allows it, or add {_parse_host(address)} to no_proxy to connect directly."
     )
 
 
-def _host(address: str) -> str:
+def _parse_host(address: str) -> str:
     host = _SCHEME.sub("", address, count=1).rpartition(":")[0]
     return host.strip("[]").rstrip(".").lower()
 
 
-def _ip(host: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:
+def _parse_ip(host: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:
     try:
         ip = ipaddress.ip_address(host)
     except ValueError:
@@ -120,11 +120,11 @@ def _ip(host: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:
     return mapped or ip
 
 
-def _matches(host: str, exception: str) -> bool:
+def _matches_no_proxy(host: str, exception: str) -> bool:
     """Whether a `no_proxy` entry matches a host, by name suffix or by subnet."""
     if host.endswith(exception):
         return True
-    ip = _ip(host)
+    ip = _parse_ip(host)
     if ip is None or "/" not in exception:
         return False
     try:

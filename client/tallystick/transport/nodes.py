@@ -151,7 +151,7 @@ class Node:
         self.has_connected = False
         self._was_unhelpful = False  # it reported on this channel that it has no lead or quorum
         self._channel = dial(address, credentials, name)
-        self._line = PersistentStream(self.submit_stream, self._found_links)
+        self._line = PersistentStream(self.submit_stream, self._on_direct_port)
         self._link: DirectConnection | None = None
         self._link_name = ""  # the node name that the direct connection verified, if any
         self._linking: asyncio.Task[None] | None = None
@@ -168,30 +168,32 @@ class Node:
     ) -> wire.SubmitResponse:
         """Sends one Submit message by the fastest available transport."""
         if self.has_link_for(len(message)):
-            return await self._answer(cast("DirectConnection", self._link).send(message, timeout))
+            return await self._await_response(
+                cast("DirectConnection", self._link).send(message, timeout)
+            )
         line = self._line
         if line.is_worthwhile:
             with suppress(StreamUnavailable):
-                return await self._submitted(line, line.ask(message, timeout))
+                return await self._await_submit(line, line.ask(message, timeout))
         call: grpc.aio.UnaryUnaryMultiCallable[bytes, wire.SubmitResponse]
         call = self._channel.unary_unary(
             wire.SUBMIT_METHOD,
             request_serializer=wire.encode_submit_request,
             response_deserializer=wire.decode_submit_response,
         )
-        return await self._submitted(line, call(message, timeout=timeout))
+        return await self._await_submit(line, call(message, timeout=timeout))
 
     def has_link_for(self, size_bytes: int) -> bool:
-        return self._link is not None and self._link.takes(size_bytes)
+        return self._link is not None and self._link.can_send(size_bytes)
 
-    async def _submitted(
+    async def _await_submit(
         self, line: PersistentStream, call: Awaitable[wire.SubmitResponse]
     ) -> wire.SubmitResponse:
-        answer = await self._answer(call)
-        line.answered()
+        answer = await self._await_response(call)
+        line.on_response()
         return answer
 
-    def _found_links(self, port: int, name: str) -> None:
+    def _on_direct_port(self, port: int, name: str) -> None:
         """Opens a direct connection to the port that the node advertised, if possible."""
         if self._linking is not None and not self._linking.done():
             return
@@ -199,10 +201,10 @@ class Node:
             return
         if isinstance(self._tls, bytes) and not proxy_variable(self.address):
             self._link_name = self._name or name
-            link = self._keep_link(port, self._tls)
+            link = self._open_direct(port, self._tls)
             self._linking = asyncio.get_running_loop().create_task(link)
 
-    async def _keep_link(self, port: int, tls: bytes) -> None:
+    async def _open_direct(self, port: int, tls: bytes) -> None:
         """Opens a direct connection, and closes it if this task is cancelled."""
         with suppress(OSError, ValueError):  # includes ssl.SSLError and TimeoutError
             self._link = link = await open_link(self.address, port, tls, self._link_name)
@@ -214,7 +216,7 @@ class Node:
                     now_s = asyncio.get_running_loop().time()
                     self._no_links_until_s = now_s + limits.LINK_IDLE_S
 
-    def not_leader(self) -> None:
+    def follow_leader_hint(self) -> None:
         """Records a NOT_LEADER response."""
         self._was_unhelpful = True
         if not self._link_name:
@@ -226,7 +228,7 @@ class Node:
         if self._was_unhelpful and self._channel.get_state() is grpc.ChannelConnectivity.READY:
             self.open(self._tls)
 
-    def let_go(self) -> None:
+    def drop_connections(self) -> None:
         """Closes the node's persistent gRPC stream and its direct TLS connection."""
         self._line.end()
         if self._linking is not None:
@@ -253,7 +255,9 @@ class Node:
         call: grpc.aio.UnaryUnaryMultiCallable[bytes, Answer] = self._channel.unary_unary(
             method.path, response_deserializer=method.decode
         )
-        return await self._answer(call(request, timeout=timeout_s, metadata=_read_metadata(token)))
+        return await self._await_response(
+            call(request, timeout=timeout_s, metadata=_read_metadata(token))
+        )
 
     def follow(
         self, method: ReadMethod[Answer], request: bytes, token: bytes | None
@@ -271,7 +275,7 @@ class Node:
         """
         return not self._waiting
 
-    async def _answer(self, call: Awaitable[Answer]) -> Answer:
+    async def _await_response(self, call: Awaitable[Answer]) -> Answer:
         """Awaits a call, and replaces the connection if the node stays silent."""
         self._call_began()
         is_silent = True
@@ -309,8 +313,8 @@ class Node:
     def open(self, tls: Trust) -> None:
         """Replaces the gRPC channel with a new one that trusts the CA certificates in `tls`."""
         self._tls = tls
-        self.let_go()
-        self._line = PersistentStream(self.submit_stream, self._found_links)
+        self.drop_connections()
+        self._line = PersistentStream(self.submit_stream, self._on_direct_port)
         self._channel = dial(self.address, tls, self._name)
         self._was_unhelpful = False
         self._silent_since_s = math.inf
@@ -348,17 +352,17 @@ class Node:
         """Returns the error for a failed connection, naming any problem with the certificate."""
         failure = None if self._tls is None else await tls_failure(self._channel)
         if failure is None:
-            return self._not_connected(otherwise)
+            return self._not_connected_error(otherwise)
         if failure is TlsFailure.UNKNOWN_CA:
             self._on_unknown_ca()
         return NotConnected(f"{self.address} {failure.problem}", failure.advice)
 
-    def _not_connected(self, what: str) -> NotConnected:
+    def _not_connected_error(self, what: str) -> NotConnected:
         return NotConnected(f"{self.address} {what}", proxy_advice(self.address))
 
     async def close(self) -> None:
         """Closes the channel. Calls in progress fail with CANCELLED."""
-        self.let_go()
+        self.drop_connections()
         await self._channel.close()
 
 
@@ -379,7 +383,8 @@ class NodePool:
 
     Attributes:
         configured: The endpoints that the client was given.
-        witnesses: The addresses that were configured or passed to `learn`. Only these can confirm a
+        witnesses: The addresses that were configured or passed to `update_members`. Only these can
+        confirm a
             response, because a malicious node could invent others.
         is_lone: Whether there is only one such node, so that nothing can be confirmed.
         has_news: Whether a leader hint named an unknown node, which may have just joined.
@@ -437,13 +442,13 @@ class NodePool:
         node = self._nodes.get(address)
         if node is None:
             self.loop = asyncio.get_running_loop()
-            fork_safety.watch(self)
+            fork_safety.register(self)
             name = self._names.get(address, "")
             node = Node(address, self._tls, self._connection_lost, name, self.on_unknown_ca)
             self._nodes[address] = node
         return node
 
-    def named(self, address: str, name: str) -> Node:
+    def node_with_tls_name(self, address: str, name: str) -> Node:
         """Returns a connection outside the pool to a node whose TLS certificate must have the name
         `name`.
 
@@ -451,10 +456,10 @@ class NodePool:
             ConfigurationError: The address is invalid.
         """
         require_address(address)
-        fork_safety.watch(self)
+        fork_safety.register(self)
         return Node(address, self._tls, name=name)
 
-    def learn(self, places: Mapping[str, str]) -> None:
+    def update_members(self, places: Mapping[str, str]) -> None:
         """Updates the pool with the current members' addresses and TLS names.
 
         Args:
@@ -471,7 +476,7 @@ class NodePool:
         self.witnesses = tuple(places)
         self.is_lone = len(places) == 1
 
-    def trust(self, tls: Callable[[bytes], bytes]) -> None:
+    def update_cas(self, tls: Callable[[bytes], bytes]) -> None:
         """Updates the trusted CA certificates by calling `tls`, and reconnects if they have
         changed.
         """
@@ -482,14 +487,14 @@ class NodePool:
         for node in self._nodes.values():
             node.open(found)
 
-    def let_go(self) -> None:
+    def drop_connections(self) -> None:
         """Drops all connections. New ones are opened on demand."""
         for node in self._nodes.values():
             with suppress(RuntimeError):  # its event loop is closed
-                node.let_go()
+                node.drop_connections()
         self._nodes = {}
 
-    def silent(self, node: Node) -> None:
+    def on_unresponsive(self, node: Node) -> None:
         """Replaces the connection to a node that has stopped responding."""
         if self._nodes.get(node.address) is node:
             node.replace()
@@ -499,9 +504,9 @@ class NodePool:
         for node in list(self._nodes.values()):
             if node is not lost and node.is_idle:
                 del self._nodes[node.address]
-                node.let_go()
+                node.drop_connections()
 
-    def failed(self, node: Node) -> None:
+    def on_failure(self, node: Node) -> None:
         """Switches to the next node if `node` is the presumed leader."""
         addresses, address = self._addresses, node.address
         if addresses[self._target] != address:
@@ -516,16 +521,16 @@ class NodePool:
         if chosen in self._nodes and (self.is_lone or chosen not in self.witnesses):
             self._nodes[chosen].try_another()
 
-    def not_leader(self, node: Node, hint: wire.LeaderHint | None) -> bool:
+    def follow_leader_hint(self, node: Node, hint: wire.LeaderHint | None) -> bool:
         """Follows a NOT_LEADER response's hint, and returns whether it was usable."""
         if self._nodes.get(node.address) is node:
-            node.not_leader()
+            node.follow_leader_hint()
         if hint is None or not _is_address(hint.address) or hint.address == node.address:
-            self.failed(node)
+            self.on_failure(node)
             return False
         if hint.address not in self._addresses:
             if len(self._addresses) >= limits.MAX_ENDPOINTS:
-                self.failed(node)
+                self.on_failure(node)
                 return False
             self._addresses.append(hint.address)
             self.has_news = True

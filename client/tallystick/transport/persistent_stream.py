@@ -18,7 +18,7 @@ import grpc
 import grpc.aio
 
 from tallystick import limits
-from tallystick.transport.direct_connection import fail
+from tallystick.transport.direct_connection import raise_rpc_error
 from tallystick_proto.transport import wire
 
 if TYPE_CHECKING:
@@ -71,7 +71,7 @@ class PersistentStream:
             return False
         return asyncio.get_running_loop().time() - self._answered_s < limits.LINE_IDLE_S
 
-    def answered(self) -> None:
+    def on_response(self) -> None:
         self._answered_s = asyncio.get_running_loop().time()
 
     async def ask(self, message: bytes, timeout_s: float) -> wire.SubmitResponse:
@@ -81,24 +81,24 @@ class PersistentStream:
             StreamUnavailable: The node does not accept streams.
             grpc.aio.AioRpcError: The stream broke or timed out.
         """
-        call = self._current()  # first, because a busy stream is not replaced
+        call = self._current_call()  # first, because a busy stream is not replaced
         self._is_busy = True
         answer: object = None
         try:
             async with asyncio.timeout(timeout_s):
                 await call.write(message)
                 answer = await call.read()
-                await self._look_for_links(call)
+                await self._discover_direct_port(call)
         except TimeoutError:
-            fail(grpc.StatusCode.DEADLINE_EXCEEDED, "timed out waiting for a response")
+            raise_rpc_error(grpc.StatusCode.DEADLINE_EXCEEDED, "timed out waiting for a response")
         except asyncio.CancelledError:
             task = asyncio.current_task()
             if task is None or task.cancelling():
                 raise
             # gRPC also raises this when a call ends during a write.
-            fail(grpc.StatusCode.UNAVAILABLE, _ENDED)
+            raise_rpc_error(grpc.StatusCode.UNAVAILABLE, _ENDED)
         except (asyncio.InvalidStateError, grpc.aio.UsageError):
-            fail(grpc.StatusCode.UNAVAILABLE, _ENDED)
+            raise_rpc_error(grpc.StatusCode.UNAVAILABLE, _ENDED)
         except grpc.aio.AioRpcError as error:
             self._is_refused = error.code() is grpc.StatusCode.UNIMPLEMENTED or _PUSHBACK_KEY in (
                 error.trailing_metadata() or ()
@@ -114,7 +114,7 @@ class PersistentStream:
             elif self._is_over:
                 self.end()
         if not isinstance(answer, wire.SubmitResponse):
-            fail(grpc.StatusCode.UNAVAILABLE, _ENDED)
+            raise_rpc_error(grpc.StatusCode.UNAVAILABLE, _ENDED)
         return answer
 
     def end(self) -> None:
@@ -128,7 +128,7 @@ class PersistentStream:
             self._call.cancel()
         self._timer = self._call = None
 
-    def _current(self) -> "Call":
+    def _current_call(self) -> "Call":
         now_s = asyncio.get_running_loop().time()
         if self._call is not None and (
             self._call.done() or now_s - self._opened_s > limits.LINE_LIFE_S
@@ -137,10 +137,10 @@ class PersistentStream:
         if self._call is None:
             self._call, self._opened_s = self._open_call(), now_s
             self._is_new = True
-            self._watch(limits.LINE_IDLE_S)
+            self._start_idle_timer(limits.LINE_IDLE_S)
         return self._call
 
-    async def _look_for_links(self, call: "Call") -> None:
+    async def _discover_direct_port(self, call: "Call") -> None:
         if self._is_new:
             self._is_new = False
             metadata = dict(await call.initial_metadata() or ())
@@ -150,12 +150,12 @@ class PersistentStream:
             if port.isdecimal() and len(port) <= _PORT_DIGITS and int(port) <= _MAX_PORT:
                 self._found_links(int(port), name)
 
-    def _watch(self, wait_s: float) -> None:
-        self._timer = asyncio.get_running_loop().call_later(wait_s, self._end_if_idle)
+    def _start_idle_timer(self, wait_s: float) -> None:
+        self._timer = asyncio.get_running_loop().call_later(wait_s, self._close_if_idle)
 
-    def _end_if_idle(self) -> None:
+    def _close_if_idle(self) -> None:
         left_s = self._answered_s + limits.LINE_IDLE_S - asyncio.get_running_loop().time()
         if self._is_busy or left_s > 0:
-            self._watch(max(left_s, limits.LINE_IDLE_S / 2))
+            self._start_idle_timer(max(left_s, limits.LINE_IDLE_S / 2))
         else:
             self.end()

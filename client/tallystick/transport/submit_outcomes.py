@@ -46,7 +46,7 @@ from tallystick.errors.refusals import refused
 from tallystick.limits import MAX_FULL_ANSWERS
 from tallystick.results import OUTCOME, Receipt, outcome_of, split_results
 from tallystick.transport.grpc_channels import proxy_advice
-from tallystick.transport.unconfirmed_refusals import unsettled
+from tallystick.transport.unconfirmed_refusals import as_outcome_unknown
 from tallystick_ledger.codes import FIRST_RESULT_CODE, Code
 from tallystick_ledger.time_zones import SECOND_NS
 from tallystick_proto.transport import wire
@@ -100,7 +100,7 @@ _NOT_UNDERSTOOD: Final = frozenset(
 
 
 @dataclass(slots=True, eq=False)
-class Waiting(Generic[Outcome]):
+class PendingEnvelope(Generic[Outcome]):
     """The retry state of a submitted envelope that has no outcome yet.
 
     Attributes:
@@ -141,15 +141,15 @@ class Waiting(Generic[Outcome]):
         """Fails the envelope with a rejection that no second node has confirmed. The error is also
         an `OutcomeUnknown`.
         """
-        self.fail(error if self.is_lone else unsettled(error, self.stored))
+        self.fail(error if self.is_lone else as_outcome_unknown(error, self.stored))
 
-    def explained(self, error: TallystickError) -> TallystickError:
+    def add_overload_cause(self, error: TallystickError) -> TallystickError:
         """If overload caused an envelope to expire, adds that cause to its `TooLate` error."""
         if isinstance(error, TooLate) and self.refusal is Code.OVERLOADED:
             error.message = error.details = f"{error.details} {_NO_ROOM}"
         return error
 
-    def suspect(self, error: Refused, step: "Step") -> None:
+    def mark_unconfirmed(self, error: Refused, step: "Step") -> None:
         """Records a node's rejection so that another node is tried, or fails the envelope if the
         same rejection was already seen.
         """
@@ -196,12 +196,12 @@ class Step:
     not_leader: bool = False
     leader: wire.LeaderHint | None = None
     retry_after_s: float = 0.0
-    in_doubt: list[tuple[Waiting[Receipt], Verdict | None]] = field(default_factory=list)
+    in_doubt: list[tuple[PendingEnvelope[Receipt], Verdict | None]] = field(default_factory=list)
     answered_at_ns: int = 0
 
 
-def interpret(
-    batch: list[Waiting[Receipt]], response: wire.SubmitResponse, now_ns: int | None = None
+def apply_response(
+    batch: list[PendingEnvelope[Receipt]], response: wire.SubmitResponse, now_ns: int | None = None
 ) -> Step:
     """Applies a Submit response to the envelopes of its batch, and returns whether and how to
     retry.
@@ -215,7 +215,7 @@ def interpret(
     )
     outcomes = response.outcomes
     if len(outcomes) % OUTCOME.size or not outcomes:
-        return note_rpc_failure(batch, ConnectionFailed("A node's response is malformed."))
+        return record_rpc_failure(batch, ConnectionFailed("A node's response is malformed."))
     if _succeed_fast_path(batch, response):
         return step
     rows = list(split_results(outcomes, response.results))
@@ -223,13 +223,13 @@ def interpret(
         rows *= len(batch)  # one code for the whole message
     if len(rows) != len(batch) and rows[-1][0] != Code.MALFORMED:
         # A node stops reading after MALFORMED, so the rest was not committed.
-        return note_rpc_failure(batch, ConnectionFailed("A node's response is incomplete."))
+        return record_rpc_failure(batch, ConnectionFailed("A node's response is incomplete."))
     for waiting, (code, record_count, placed, result_bytes) in zip(batch, rows, strict=False):
         if code and code < FIRST_RESULT_CODE:
-            _not_ordered(waiting, code, step, storage_full=response.storage_full)
+            _handle_rejection(waiting, code, step, storage_full=response.storage_full)
             continue
         if record_count != waiting.stored.record_count or result_bytes is None:
-            _broken_answer(waiting, step)
+            _handle_bad_response(waiting, step)
             continue
         try:
             outcome = outcome_of(
@@ -245,7 +245,9 @@ def interpret(
     return step
 
 
-def _succeed_fast_path(batch: list[Waiting[Receipt]], response: wire.SubmitResponse) -> bool:
+def _succeed_fast_path(
+    batch: list[PendingEnvelope[Receipt]], response: wire.SubmitResponse
+) -> bool:
     """Sets the receipts of a batch's envelopes, stopping at the first that did not fully succeed.
     Returns whether all succeeded.
     """
@@ -262,7 +264,7 @@ def _succeed_fast_path(batch: list[Waiting[Receipt]], response: wire.SubmitRespo
     return True
 
 
-settle = interpret  # legacy alias
+settle = apply_response  # legacy alias
 
 
 def is_done(outcome: Verdict) -> TypeGuard[Receipt]:
@@ -270,7 +272,7 @@ def is_done(outcome: Verdict) -> TypeGuard[Receipt]:
     return isinstance(outcome, Receipt) and (not outcome.result_bytes or not any(outcome.refusals))
 
 
-def gist(verdict: Verdict | None) -> Hashable:
+def comparison_key(verdict: Verdict | None) -> Hashable:
     """Returns the fields of an envelope's outcome that two nodes must agree on."""
     if isinstance(verdict, Receipt):
         return verdict.sequence, verdict.timestamp_ns, verdict.result_bytes
@@ -279,7 +281,7 @@ def gist(verdict: Verdict | None) -> Hashable:
     return verdict.refusal if isinstance(verdict, Refused) else None
 
 
-def note_rpc_failure(batch: Iterable[Waiting[Outcome]], error: TallystickError) -> Step:
+def record_rpc_failure(batch: Iterable[PendingEnvelope[Outcome]], error: TallystickError) -> Step:
     """Records a failed call on each envelope of a batch, and marks the node as failed."""
     for waiting in batch:
         if isinstance(error, AccessDenied | ProtocolError) and not waiting.doubt:
@@ -308,7 +310,9 @@ def connection_error(cause: str, advice: str = "") -> ConnectionFailed:
     return ConnectionFailed(f"No node could be reached: {cause.rstrip('.')}.", advice=advice)
 
 
-def _not_ordered(waiting: Waiting[Receipt], number: int, step: Step, *, storage_full: bool) -> None:
+def _handle_rejection(
+    waiting: PendingEnvelope[Receipt], number: int, step: Step, *, storage_full: bool
+) -> None:
     """Handles an envelope that a node rejected without adding it to the log."""
     try:
         code = Code(number)
@@ -336,7 +340,7 @@ def _not_ordered(waiting: Waiting[Receipt], number: int, step: Step, *, storage_
         _handle_final_rejection(waiting, code, step)
 
 
-def _handle_final_rejection(waiting: Waiting[Receipt], code: Code, step: Step) -> None:
+def _handle_final_rejection(waiting: PendingEnvelope[Receipt], code: Code, step: Step) -> None:
     """Handles a rejection that a retry would not fix, confirming it with a second node if
     necessary.
     """
@@ -350,10 +354,10 @@ def _handle_final_rejection(waiting: Waiting[Receipt], code: Code, step: Step) -
     elif code not in STATE_DEPENDENT_CODES and is_broken(waiting.stored.envelope):
         waiting.fail(error)
     else:
-        waiting.suspect(error, step)
+        waiting.mark_unconfirmed(error, step)
 
 
-def _fail_if_retry_too_late(waiting: Waiting[Receipt], step: Step) -> None:
+def _fail_if_retry_too_late(waiting: PendingEnvelope[Receipt], step: Step) -> None:
     """Stops retrying early if the delay that a node asks for would end after the deadline."""
     wait_s = step.retry_after_s
     loop_s = asyncio.get_running_loop().time()
@@ -370,7 +374,7 @@ def _fail_if_retry_too_late(waiting: Waiting[Receipt], step: Step) -> None:
         advice="Send a new envelope after that, or ask the node operators for a higher quota.",
     )
     error.retry_after_s = wait_s
-    waiting.suspect(error, step)
+    waiting.mark_unconfirmed(error, step)
     step.retry_after_s = 0.0
 
 
@@ -385,7 +389,7 @@ def _storage_full(envelope_id: bytes) -> StorageFull:
     return error
 
 
-def _broken_answer(waiting: Waiting[Receipt], step: Step) -> None:
+def _handle_bad_response(waiting: PendingEnvelope[Receipt], step: Step) -> None:
     waiting.doubt = True
     waiting.cause = "a node's response does not match the request"
     step.node_failed = True

@@ -23,7 +23,13 @@ from tallystick.errors import ConfigurationError
 from tallystick.transport.deadline_timer import DeadlineTimer as Alarm
 from tallystick.transport.nodes import Node, NodePool, NotConnected
 from tallystick.transport.retry import Backoff
-from tallystick.transport.submit_outcomes import Outcome, Step, Waiting, note_rpc_failure, rpc_error
+from tallystick.transport.submit_outcomes import (
+    Outcome,
+    PendingEnvelope,
+    Step,
+    record_rpc_failure,
+    rpc_error,
+)
 
 _NS_PER_S: Final = 1_000_000_000
 
@@ -38,7 +44,7 @@ class Delivery(ABC, Generic[Outcome]):
         self._pool = pool
         self._environment = surroundings
         self._attempt_timeout_s = attempt_timeout_s
-        self._alarm = Alarm(self._end_late)
+        self._alarm = Alarm(self._expire_overdue)
 
     def give_up_at(self, stored: Sendable, deadline_s: float | None = None) -> float:
         """Returns an envelope's deadline, in event loop time."""
@@ -48,14 +54,14 @@ class Delivery(ABC, Generic[Outcome]):
         return asyncio.get_running_loop().time() + deadline_s
 
     @abstractmethod
-    def _open(self) -> Iterable[Waiting[Outcome]]:
+    def _open(self) -> Iterable[PendingEnvelope[Outcome]]:
         """Returns all envelopes that are still waiting for an outcome."""
 
     @abstractmethod
-    async def _attempt(self, node: Node, batch: list[Waiting[Outcome]]) -> Step:
+    async def _attempt(self, node: Node, batch: list[PendingEnvelope[Outcome]]) -> Step:
         """Makes one attempt to send a batch to one node, and returns whether and how to retry."""
 
-    def _end_late(self, now_s: float) -> float:
+    def _expire_overdue(self, now_s: float) -> float:
         earliest_s = math.inf
         for waiting in self._open():
             if waiting.give_up_at <= now_s:
@@ -64,10 +70,10 @@ class Delivery(ABC, Generic[Outcome]):
                 earliest_s = min(earliest_s, waiting.give_up_at)
         return earliest_s
 
-    async def _deliver(self, batch: list[Waiting[Outcome]], backoff: Backoff) -> None:
+    async def _deliver(self, batch: list[PendingEnvelope[Outcome]], backoff: Backoff) -> None:
         """Retries a batch until every envelope in it has a result, even if errors occur."""
         try:
-            await self._attempts(batch, backoff)
+            await self._retry_loop(batch, backoff)
         except asyncio.CancelledError:
             for waiting in batch:
                 waiting.give_up("the client was closed")
@@ -81,39 +87,39 @@ class Delivery(ABC, Generic[Outcome]):
                 waiting.give_up(f"{type(error).__name__} in the SDK: {error}")
             raise
 
-    async def _attempts(self, batch: list[Waiting[Outcome]], backoff: Backoff) -> None:
+    async def _retry_loop(self, batch: list[PendingEnvelope[Outcome]], backoff: Backoff) -> None:
         hints_in_a_row = 0
-        while _drop_answered(batch):
+        while _drop_finished(batch):
             node = self._pool.target
-            step = await self._try(node, batch)
-            if not _drop_answered(batch):
+            step = await self._try_attempt(node, batch)
+            if not _drop_finished(batch):
                 return
             redirected = False
             if step.not_leader:
-                redirected = self._pool.not_leader(node, step.leader)
+                redirected = self._pool.follow_leader_hint(node, step.leader)
             elif step.node_failed:
-                self._pool.failed(node)
+                self._pool.on_failure(node)
             hints_in_a_row = hints_in_a_row + 1 if redirected else 0
             if redirected and not hints_in_a_row % (limits.MAX_HINTS_IN_A_ROW + 1):
-                self._pool.failed(self._pool.target)  # the hints may form a cycle
+                self._pool.on_failure(self._pool.target)  # the hints may form a cycle
             if not redirected or hints_in_a_row > limits.MAX_HINTS_IN_A_ROW:
                 await asyncio.sleep(backoff.next_delay_s(step.retry_after_s))
 
-    async def _try(self, node: Node, batch: list[Waiting[Outcome]]) -> Step:
+    async def _try_attempt(self, node: Node, batch: list[PendingEnvelope[Outcome]]) -> Step:
         """Makes one attempt, converting connection errors to a `Step`."""
         try:
             await node.connect(min(limits.CONNECT_TIMEOUT_S, self._attempt_timeout_s))
             # A caller may have timed out or cancelled meanwhile, believing that nothing was sent.
-            return await self._attempt(node, batch) if _drop_answered(batch) else Step()
+            return await self._attempt(node, batch) if _drop_finished(batch) else Step()
         except NotConnected as error:
             for waiting in batch:
                 waiting.cause, waiting.advice = str(error), error.advice
             return Step(node_failed=True)
         except grpc.aio.AioRpcError as error:
-            return note_rpc_failure(batch, rpc_error(error, node.address))
+            return record_rpc_failure(batch, rpc_error(error, node.address))
 
 
-def _drop_answered(batch: list[Waiting[Outcome]]) -> bool:
+def _drop_finished(batch: list[PendingEnvelope[Outcome]]) -> bool:
     """Removes finished envelopes from the batch, and returns whether any remain."""
     batch[:] = [waiting for waiting in batch if not waiting.future.done()]
     return bool(batch)

@@ -24,11 +24,11 @@ from tallystick.transport.nodes import Node, NodePool
 from tallystick.transport.retry import Backoff
 from tallystick.transport.submit_outcomes import (
     Lookup,
+    PendingEnvelope,
     Step,
     Verdict,
-    Waiting,
+    apply_response,
     connection_error,
-    interpret,
 )
 from tallystick.transport.submit_retry_loop import Delivery
 from tallystick_ledger.codes import Code
@@ -50,12 +50,12 @@ class Submitter(Delivery[Receipt]):
         """Creates an empty queue. After `attempt_timeout_s` of silence, another node is tried."""
         super().__init__(pool, surroundings, attempt_timeout_s)
         self._lookup = lookup
-        self._queue: deque[Waiting[Receipt]] = deque()
+        self._queue: deque[PendingEnvelope[Receipt]] = deque()
         self._queued_bytes = 0
         self._signing = EarlySigning()
         self._room = asyncio.Event()
         self._room.set()
-        self._deliveries: dict[asyncio.Future[Any], list[Waiting[Receipt]]] = {}
+        self._deliveries: dict[asyncio.Future[Any], list[PendingEnvelope[Receipt]]] = {}
         self._parked: set[asyncio.Future[Any]] = set()  # deliveries outside the window
         self._pump_is_due = False
         self._closed = False
@@ -93,7 +93,7 @@ class Submitter(Delivery[Receipt]):
         time.
         """
         future: asyncio.Future[Receipt] = asyncio.Future()
-        waiting = Waiting(stored, future, give_up_at, is_lone=self._pool.is_lone)
+        waiting = PendingEnvelope(stored, future, give_up_at, is_lone=self._pool.is_lone)
         if self._closed:
             waiting.fail(connection_error("the client is closed"))
             return waiting.future
@@ -102,11 +102,11 @@ class Submitter(Delivery[Receipt]):
         self._queued_bytes += stored.size_bytes
         if self._queued_bytes >= limits.MAX_QUEUED_BYTES:
             self._room.clear()
-        self._alarm.watch(give_up_at)
+        self._alarm.schedule(give_up_at)
         self._schedule_pump()
         return future
 
-    async def room(self) -> None:
+    async def wait_for_room(self) -> None:
         """Waits until the queue has room. Call it before each `enqueue` in a loop."""
         await self._room.wait()
 
@@ -135,14 +135,14 @@ class Submitter(Delivery[Receipt]):
             ) from None
         return await self.enqueue(stored, give_up_at)
 
-    def _open(self) -> Iterable[Waiting[Receipt]]:
+    def _open(self) -> Iterable[PendingEnvelope[Receipt]]:
         return chain(self._queue, *self._deliveries.values())
 
     @property
     def _is_window_full(self) -> bool:
         return len(self._deliveries) - len(self._parked) >= limits.MESSAGES_IN_FLIGHT
 
-    def _park_if_overloaded(self, batch: list[Waiting[Receipt]]) -> None:
+    def _park_if_overloaded(self, batch: list[PendingEnvelope[Receipt]]) -> None:
         """Stops counting a small batch against the limit on in-flight messages while it backs off
         after OVERLOADED.
 
@@ -166,16 +166,18 @@ class Submitter(Delivery[Receipt]):
         if self._is_window_full:
             return
         # Runs after this iteration's callbacks, so that callers woken together share a message.
-        self._queue[0].future.get_loop().call_soon(self._pump)  # the loop may not be running
+        self._queue[0].future.get_loop().call_soon(
+            self._dispatch_batches
+        )  # the loop may not be running
         self._pump_is_due = True
 
-    def _pump(self) -> None:
+    def _dispatch_batches(self) -> None:
         self._pump_is_due = False
         while self._queue and not self._is_window_full:
             batch = self._next_batch()
             try:
                 self._signing.finish()
-                batch = _signed(batch)
+                batch = _sign_batch(batch)
                 if batch:
                     self._start(batch)
             except BaseException as error:
@@ -185,21 +187,21 @@ class Submitter(Delivery[Receipt]):
                 self._schedule_pump()
                 raise
 
-    def _start(self, batch: list[Waiting[Receipt]]) -> None:
+    def _start(self, batch: list[PendingEnvelope[Receipt]]) -> None:
         # a direct connection can be closed outside a running loop
         loop = batch[0].future.get_loop()
         task = loop.create_task(self._deliver(batch, Backoff(self._environment.jitter)))
         self._deliveries[task] = batch
-        task.add_done_callback(self._delivered)
+        task.add_done_callback(self._on_delivered)
 
-    def _delivered(self, delivery: asyncio.Future[Any]) -> None:
+    def _on_delivered(self, delivery: asyncio.Future[Any]) -> None:
         self._deliveries.pop(delivery, None)
         self._parked.discard(delivery)
         if not self._closed:
             self._schedule_pump()
 
-    def _next_batch(self) -> list[Waiting[Receipt]]:
-        batch: list[Waiting[Receipt]] = []
+    def _next_batch(self) -> list[PendingEnvelope[Receipt]]:
+        batch: list[PendingEnvelope[Receipt]] = []
         size = 0
         queue = self._queue
         while queue:
@@ -215,21 +217,23 @@ class Submitter(Delivery[Receipt]):
             self._room.set()
         return batch
 
-    async def _attempt(self, node: Node, batch: list[Waiting[Receipt]]) -> Step:
+    async def _attempt(self, node: Node, batch: list[PendingEnvelope[Receipt]]) -> Step:
         response = await node.submit(_send(batch), timeout=self._attempt_timeout_s)
-        step = interpret(batch, response, self._environment.now_ns())
+        step = apply_response(batch, response, self._environment.now_ns())
         for waiting in batch:
             waiting.under_way = False
         for waiting, _ in step.in_doubt:
             waiting.under_way = True
         for start in range(0, len(step.in_doubt), limits.ENVELOPES_JUDGED_AT_ONCE):
             part = step.in_doubt[start : start + limits.ENVELOPES_JUDGED_AT_ONCE]
-            await asyncio.gather(*(self._confirm(*each, node.address, step) for each in part))
+            await asyncio.gather(
+                *(self._confirm_outcome(*each, node.address, step) for each in part)
+            )
         self._park_if_overloaded(batch)
         return step
 
-    async def _confirm(
-        self, waiting: Waiting[Receipt], verdict: Verdict | None, source: str, step: Step
+    async def _confirm_outcome(
+        self, waiting: PendingEnvelope[Receipt], verdict: Verdict | None, source: str, step: Step
     ) -> None:
         """Queries other nodes to determine the outcome of an envelope that is in doubt."""
         if waiting.future.done():
@@ -239,20 +243,20 @@ class Submitter(Delivery[Receipt]):
         if isinstance(found, Receipt):
             waiting.succeed(found)
         elif found is not None:
-            waiting.fail(waiting.explained(found))
+            waiting.fail(waiting.add_overload_cause(found))
         elif verdict is not None:
             waiting.doubt = step.node_failed = True
             waiting.cause = f"{source} rejected it, and no other node confirmed that"
 
 
-def _send(batch: list[Waiting[Receipt]]) -> bytes:
+def _send(batch: list[PendingEnvelope[Receipt]]) -> bytes:
     """Marks a batch's envelopes as in flight and returns them as one message."""
     for waiting in batch:
         waiting.under_way = True
     return b"".join([waiting.stored.envelope for waiting in batch])
 
 
-def _signed(batch: list[Waiting[Receipt]]) -> list[Waiting[Receipt]]:
+def _sign_batch(batch: list[PendingEnvelope[Receipt]]) -> list[PendingEnvelope[Receipt]]:
     """Signs a batch and returns it, failing and dropping any invalid envelopes."""
     try:
         sign([waiting.stored for waiting in batch])

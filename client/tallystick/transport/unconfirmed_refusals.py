@@ -14,11 +14,11 @@ from tallystick.errors import OutcomeUnknown, TallystickError
 _ADVICE = "Before you pay again, call resolve() with this error."
 
 
-def unsettled(error: TallystickError, stored: Sendable) -> TallystickError:
+def as_outcome_unknown(error: TallystickError, stored: Sendable) -> TallystickError:
     """Returns a copy of `error` that is also an `OutcomeUnknown`."""
     if isinstance(error, OutcomeUnknown):
         return error
-    both = _blank(type(error), *error.args)
+    both = _new_empty_error(type(error), *error.args)
     unknown = OutcomeUnknown(
         stored.envelope, stored.envelope_id, stored.principal, stored.valid_until_ns
     )
@@ -27,16 +27,16 @@ def unsettled(error: TallystickError, stored: Sendable) -> TallystickError:
     return both
 
 
-def _blank(refusal: type[TallystickError], *args: object) -> TallystickError:
-    kind = _kind(refusal)  # type: ignore[arg-type]  # classes can be hashed
+def _new_empty_error(refusal: type[TallystickError], *args: object) -> TallystickError:
+    kind = _unconfirmed_class(refusal)  # type: ignore[arg-type]  # classes can be hashed
     return kind.__new__(kind, *args)
 
 
 @cache
-def _kind(refusal: type[TallystickError]) -> type[TallystickError]:
+def _unconfirmed_class(refusal: type[TallystickError]) -> type[TallystickError]:
     # the class is dynamic, so pickle cannot import it
     def reduce(error: TallystickError) -> tuple[object, ...]:
-        return _blank, (refusal, *error.args), vars(error)
+        return _new_empty_error, (refusal, *error.args), vars(error)
 
     codes = {"codes": " ".join(code.name for code in refusal.codes)}
     names = {"__module__": refusal.__module__, "__reduce__": reduce}

@@ -48,31 +48,33 @@ async def get_members_unverified(address: str, behind: int) -> ledger_pb2.GetMem
     host, _, port = address.rpartition(":")
     reader, writer = await asyncio.open_connection(host.strip("[]"), int(port), ssl=context)
     try:
-        writer.write(_request(ledger_pb2.GetMembersRequest(behind=behind).SerializeToString()))
-        return GET_MEMBERS.decode(await _response(reader, writer))
+        writer.write(
+            _encode_request(ledger_pb2.GetMembersRequest(behind=behind).SerializeToString())
+        )
+        return GET_MEMBERS.decode(await _read_response(reader, writer))
     finally:
         writer.transport.abort()
 
 
-def _request(message: bytes) -> bytes:
+def _encode_request(message: bytes) -> bytes:
     headers = b"".join(
         bytes((0, len(name), *name, len(value), *value)) for name, value in _REQUEST_HEADERS
     )
     window = MAX_UNVERIFIED_BYTES.to_bytes(4)
     return (
         _PREFACE
-        + _frame(_SETTINGS, 0, _CONNECTION, _INITIAL_WINDOW_SIZE.to_bytes(2) + window)
-        + _frame(_WINDOW_UPDATE, 0, _CONNECTION, window)
-        + _frame(_HEADERS, _END_HEADERS, _CALL, headers)
-        + _frame(_DATA, _END_STREAM, _CALL, _MESSAGE.pack(False, len(message)) + message)
+        + _encode_frame(_SETTINGS, 0, _CONNECTION, _INITIAL_WINDOW_SIZE.to_bytes(2) + window)
+        + _encode_frame(_WINDOW_UPDATE, 0, _CONNECTION, window)
+        + _encode_frame(_HEADERS, _END_HEADERS, _CALL, headers)
+        + _encode_frame(_DATA, _END_STREAM, _CALL, _MESSAGE.pack(False, len(message)) + message)
     )
 
 
-def _frame(kind: int, flags: int, stream: int, payload: bytes = b"") -> bytes:
+def _encode_frame(kind: int, flags: int, stream: int, payload: bytes = b"") -> bytes:
     return _FRAME.pack(len(payload).to_bytes(3), kind, flags, stream) + payload
 
 
-async def _response(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> bytes:
+async def _read_response(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> bytes:
     """Reads frames until the call ends, and returns its message."""
     body, left_bytes = bytearray(), MAX_UNVERIFIED_BYTES
     while True:
@@ -82,7 +84,7 @@ async def _response(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) 
             raise ConnectionError("the GetMembers response is too large")
         payload = await reader.readexactly(int.from_bytes(length))
         if kind == _SETTINGS and not flags & _ACK:
-            writer.write(_frame(_SETTINGS, _ACK, _CONNECTION))
+            writer.write(_encode_frame(_SETTINGS, _ACK, _CONNECTION))
             await writer.drain()
         elif kind == _DATA:
             body += payload

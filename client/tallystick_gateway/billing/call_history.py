@@ -29,7 +29,7 @@ from tallystick import (
     Reserve,
     Signer,
 )
-from tallystick.statements._charges import added_to_hold, amounts_of, billed
+from tallystick.statements._charges import added_to_hold, billed, moved_amounts
 from tallystick_gateway import limits, refusals
 from tallystick_gateway.billing.payer import Payee, Payer
 
@@ -218,6 +218,6 @@ def _calls_of_hold(payer: Payer, view: View, entries: list[HistoryRecord]) -> It
         held += added_to_hold(entry)
         if isinstance(record := entry.record, Capture) and _is_charge(entry):
             cost = billed(record.amount, held) - charged
-            paid, charged = amounts_of(entry, view.account).payer_share, charged + cost
+            paid, charged = moved_amounts(entry, view.account).payer_share, charged + cost
             sold = reserve.payee_account, reserve.terms.model
             yield Call(entry.sequence, entry.timestamp_ns, record, *sold, cost, paid)

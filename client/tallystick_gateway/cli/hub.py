@@ -62,7 +62,7 @@ def add_customer(
                 f"The address book already has {name}.",
                 advice="Choose another name, or give it an API key: `tallystick gateway new-key`.",
             )
-        limit = opened.amount_in([daily], book.unit(unit), "the gateway").steps
+        limit = opened.parse_in_unit([daily], book.unit(unit), "the gateway").steps
 
     def hand_over(customer: NewCustomer) -> None:
         write_key_file(path, customer.owner)
@@ -188,7 +188,7 @@ def renew(
         mandate, cap = joining.renew_commission(
             client, joined, owner=client.signer, cap=max_commission
         )
-        written = opened.written_for(cap, joined.account_id)
+        written = opened.format_for(cap, joined.account_id)
     options.report(
         {"name": joined.name, "mandate": mandate.hex(), "cap": str(cap)},
         f"The hub may collect up to {written} from {joined.name} in the next 399 days.",

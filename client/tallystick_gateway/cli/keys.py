@@ -19,7 +19,7 @@ from tallystick import (
 )
 from tallystick.cli.support.amounts import AmountCommand
 from tallystick.cli.support.formatting import counted, moment
-from tallystick.cli.support.ids import id_of
+from tallystick.cli.support.ids import parse_id
 from tallystick.cli.support.options import AmountArgument, AmountOptions, JsonOption, Options
 from tallystick.cli.support.output import Report, Table
 from tallystick.texts.address_book import load_book
@@ -130,7 +130,7 @@ def attach(
     as_json: JsonOption = False,
 ) -> None:
     """Let an API key and its children pay with a new mandate or SPEND key. The secrets stay."""
-    mandates = {MandateId(id_of("mandate", each)) for each in mandate or ()}
+    mandates = {MandateId(parse_id("mandate", each)) for each in mandate or ()}
     spender = read_key_file(spend_key).key if spend_key else None
     shared.administer(directory, lambda each: each.attach(name, mandates, spender))
     Report({"name": name}, f"Changed what pays for {name}.").print(as_json=as_json)
@@ -211,7 +211,7 @@ def limit(
         of_key = LimitOf.key(spender.public_key)
         zone = zone or _zone_of(opened.client, of_key)
         receipt = opened.client.limits.set(of_key, unit, steps, zone=zone)
-        written = opened.written(steps, unit)
+        written = opened.format_amount(steps, unit)
     options.signed(receipt, f"{name} may spend {written} a day.", amount=str(steps))
 
 

@@ -8,7 +8,7 @@ from typing import Annotated, Final, TypeVar
 import typer
 
 from tallystick import AsyncClient, ConfigurationError, InvalidArgument
-from tallystick.texts.settings_files import checked
+from tallystick.texts.settings_files import validate_settings
 from tallystick.texts.timestamps import parse_instant
 from tallystick_gateway.administration import Administration
 from tallystick_gateway.api_keys import ApiKeys, Restrictions
@@ -60,7 +60,7 @@ def restrictions_of(
         )
     if rate_limit is not None:
         given["rate_limit"] = rate_limit
-    return checked(Restrictions, given, "The options")
+    return validate_settings(Restrictions, given, "The options")
 
 
 def routes_of(
@@ -79,7 +79,7 @@ def routes_of(
     for each, priced in prices.items():
         most = max_output if priced is None or "output" in priced else 0  # an embedding model
         said = {"upstream": upstream, "max_output": most, "prices": priced}
-        routes[each] = checked(Route, said, "The options")
+        routes[each] = validate_settings(Route, said, "The options")
     return routes
 
 

@@ -12,7 +12,7 @@ from tallystick import AsyncClient, ConfigurationError, InvalidArgument
 from tallystick.cli.support.formatting import counted
 from tallystick.cli.support.options import JsonOption, Options
 from tallystick.cli.support.output import Report, Table
-from tallystick.cli.support.report_period import FromOption, ToOption, ZoneOption, period_of
+from tallystick.cli.support.report_period import FromOption, ToOption, ZoneOption, parse_period
 from tallystick.profile import find_profile, load_signer
 from tallystick.statements.csv_files import write_rows
 from tallystick.texts.address_book import AccountEntry, load_book
@@ -70,7 +70,7 @@ def init(
         raise ConfigurationError(f"{directory} already has a float, or is a replica.")
     with options.session(sends=True) as opened:
         client, book, unit = opened.client, opened.book, settings.unit
-        limit = opened.amount_in([_with_unit(daily)], book.unit(unit), "the gateway").steps
+        limit = opened.parse_in_unit([_with_unit(daily)], book.unit(unit), "the gateway").steps
         seller = load_signer(settings.file(settings.key), client.genesis).principal
         issues = client.accounts.get(book.unit(unit).hex()) is not None  # its issuance account
         if issues or client.principal == seller:
@@ -210,7 +210,7 @@ def list_credits(
     as_json: JsonOption = False,
 ) -> None:
     """List payments, newest first, with their total and the state of the float."""
-    period = period_of(start, end, zone)
+    period = parse_period(start, end, zone)
 
     async def work(top_ups: TopUps) -> Report:
         found: list[Credit] = []

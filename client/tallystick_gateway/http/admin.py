@@ -19,7 +19,7 @@ from tallystick import (
     TallystickError,
 )
 from tallystick.profile import load_signer
-from tallystick.texts.settings_files import Section, checked
+from tallystick.texts.settings_files import Section, validate_settings
 from tallystick_gateway import refusals
 from tallystick_gateway.administration import Administration, copy_key, describe_key, set_discount
 from tallystick_gateway.api_keys import Restrictions, hash_of
@@ -144,7 +144,7 @@ class AdminApi:
 
     async def _body(self, exchange: Exchange, kind: type[_S]) -> _S:
         data = await exchange.body(self._service.settings.max_body_bytes)
-        return checked(kind, parse_request(data, JsonLimits()), "Invalid request")
+        return validate_settings(kind, parse_request(data, JsonLimits()), "Invalid request")
 
     async def _list_customers(self, exchange: Exchange, _: str) -> Json:
         size = exchange.number("limit", 100, 1_000)

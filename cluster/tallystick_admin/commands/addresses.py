@@ -78,16 +78,16 @@ def read_places(hosts: Sequence[str], nodes: Sequence[int]) -> dict[int, NodeAdd
     return places
 
 
-def ports_of(places: Mapping[int, NodeAddresses]) -> dict[int, Ports]:
+def node_ports(places: Mapping[int, NodeAddresses]) -> dict[int, Ports]:
     """Returns each node's ports, with metrics and direct ports that are unused on its host."""
     taken = {
-        (host_of(address), port_of(address))
+        (parse_host(address), parse_port(address))
         for place in places.values()
         for address in (place.client, place.peer)
     }
 
     def unused(address: str, offset: int) -> int:
-        host, port = host_of(address), port_of(address) + offset
+        host, port = parse_host(address), parse_port(address) + offset
         if port > MAX_PORT - _DIRECT_OFFSET:
             port -= 4 * offset
         while (host, port) in taken:
@@ -97,8 +97,8 @@ def ports_of(places: Mapping[int, NodeAddresses]) -> dict[int, Ports]:
 
     return {
         raft_id: Ports(
-            port_of(place.client),
-            port_of(place.peer),
+            parse_port(place.client),
+            parse_port(place.peer),
             unused(place.client, _METRICS_OFFSET),
             unused(place.client, _DIRECT_OFFSET),
         )
@@ -110,7 +110,7 @@ def settings(
     raft_id: int, places: Mapping[int, NodeAddresses], metrics_host: str = METRICS_HOST
 ) -> str:
     """Returns the contents of `node.toml` for one node, in which every port is fixed."""
-    ports = ports_of(places)[raft_id]
+    ports = node_ports(places)[raft_id]
     everywhere = "[::]" if places[raft_id].peer.startswith("[") else "0.0.0.0"  # noqa: S104
     values = {
         "raft_id": raft_id,
@@ -126,7 +126,7 @@ def settings(
     return tomlkit.dumps(values)
 
 
-def host_of(address: str) -> str:
+def parse_host(address: str) -> str:
     """Returns the host of `host:port`, normalised for TLS and without IPv6 brackets."""
     host = address.rpartition(":")[0].strip("[]").lower().removesuffix(".")
     try:
@@ -135,7 +135,7 @@ def host_of(address: str) -> str:
         return host
 
 
-def port_of(address: str) -> int:
+def parse_port(address: str) -> int:
     return int(address.rpartition(":")[2])
 
 

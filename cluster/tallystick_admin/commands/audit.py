@@ -12,7 +12,11 @@ from tallystick_core import Applied
 
 from tallystick.cli.support.formatting import counted, moment
 from tallystick.cli.support.genesis_file import read_genesis
-from tallystick.cli.support.membership_file_matching import files_of, history_of, origin_in_restored
+from tallystick.cli.support.membership_file_matching import (
+    files_for_ledger,
+    longest_history,
+    origin_in_restored,
+)
 from tallystick.cli.support.output import CommandFailed, Report
 from tallystick.errors import ConfigurationError, InvalidArgument
 from tallystick.texts.members_files import GET_ONE
@@ -21,7 +25,7 @@ from tallystick.texts.text_files import read_text
 from tallystick.texts.timestamps import format_instant
 from tallystick_admin.commands.audit_cross_ledger import print_crossings
 from tallystick_admin.cross_ledger_audit.extract import Extract
-from tallystick_admin.cross_ledger_audit.reconcile import Direction, Payment, judge
+from tallystick_admin.cross_ledger_audit.reconcile import Direction, Payment, reconcile_direction
 from tallystick_cluster.commands.progress import progress
 from tallystick_ledger.encoding.envelope import Header
 from tallystick_ledger.errors import LedgerError, ProofError, SavedTextError, UnknownNodesError
@@ -33,9 +37,9 @@ from tallystick_ledger.limits import BLOCK_HEADER_BYTES, ENVELOPE_HEADER_BYTES
 from tallystick_ledger.proofs.checkpoints import Checkpoint
 from tallystick_ledger.proofs.receipts import FIRST_LINE, SignedReceipt
 from tallystick_ledger.proofs.signed_notes import Note
-from tallystick_node.admin.audit import Audited, Blocks, FileBlocks, NodeBlocks, audit
+from tallystick_node.admin.audit import AuditResult, BlockSource, FileBlocks, NodeBlocks, audit
 from tallystick_node.backups.files import Backup, is_backup
-from tallystick_node.backups.missing_records import Signed, signed_in, split_discarded
+from tallystick_node.backups.missing_records import SignedTreeHead, read_tree_head, split_discarded
 from tallystick_node.config import NodeConfig
 from tallystick_node.errors import NodeError
 from tallystick_node.peers.identity import (
@@ -109,20 +113,22 @@ def audit_ledger(
     Exits with code 1 if a check fails. The error names the first invalid block, and a table lists
     any faulty payments.
     """
-    given = Given(genesis or (), signed or (), members or (), restored or (), by_specification)
+    given = AuditInputs(
+        genesis or (), signed or (), members or (), restored or (), by_specification
+    )
     if other is None:
-        ledgers = _geneses([source], given.genesis)
-        _report(_audit(source, ledgers[0], ledgers, given)).print(as_json=as_json)
+        ledgers = _load_geneses([source], given.genesis)
+        _build_report(_audit(source, ledgers[0], ledgers, given)).print(as_json=as_json)
         return
     both = audit_both(source, other, given)
-    reports = [(str(each.source), _report(each)) for each in both.ledgers]
+    reports = [(str(each.source), _build_report(each)) for each in both.ledgers]
     print_crossings(reports, both.directions, as_json=as_json)
     if both.faults:
         raise typer.Exit(1)
 
 
 @dataclass(frozen=True, slots=True)
-class Given:
+class AuditInputs:
     """The files and options passed to `tallystick audit`."""
 
     genesis: Sequence[Path] = ()
@@ -146,9 +152,9 @@ class AuditedSource:
 
     source: Path
     genesis: Genesis
-    found: Audited
+    found: AuditResult
     restorations: Sequence[Restoration]
-    given_up: Sequence[tuple[Signed, Restoration]]
+    given_up: Sequence[tuple[SignedTreeHead, Restoration]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -166,7 +172,7 @@ class AuditedPair:
         return [payment for each in self.directions for payment in each.faults]
 
 
-def audit_both(first: Path, second: Path, given: Given | None = None) -> AuditedPair:
+def audit_both(first: Path, second: Path, given: AuditInputs | None = None) -> AuditedPair:
     """Audits two ledgers and reconciles the payments between them.
 
     Faulty payments are returned in the result and do not raise.
@@ -180,8 +186,8 @@ def audit_both(first: Path, second: Path, given: Given | None = None) -> Audited
         CommandFailed: A log violates the rules or does not match what the nodes signed.
         InvalidArgument, ConfigurationError: A file is invalid, or both logs are of one ledger.
     """
-    given = given or Given()
-    ledgers = _geneses([first, second], given.genesis)
+    given = given or AuditInputs()
+    ledgers = _load_geneses([first, second], given.genesis)
     if ledgers[0] == ledgers[1]:
         raise InvalidArgument(
             f"A cross-ledger audit needs two ledgers, but {first} and {second} belong to the same "
@@ -194,10 +200,12 @@ def audit_both(first: Path, second: Path, given: Given | None = None) -> Audited
             _audit(first, ledgers[0], ledgers, given, here.add),
             _audit(second, ledgers[1], ledgers, given, there.add),
         )
-        return AuditedPair(audited, (judge(here, there), judge(there, here)))
+        return AuditedPair(
+            audited, (reconcile_direction(here, there), reconcile_direction(there, here))
+        )
 
 
-def _geneses(sources: Sequence[Path], paths: Sequence[Path]) -> list[Genesis]:
+def _load_geneses(sources: Sequence[Path], paths: Sequence[Path]) -> list[Genesis]:
     """Returns the genesis of each ledger to audit, from `--genesis` or from the directory of its
     backup or node.
 
@@ -245,22 +253,23 @@ def _audit(
     source: Path,
     trusted: Genesis,
     among: Sequence[Genesis],
-    given: Given,
+    given: AuditInputs,
     on_applied: Callable[[bytes, Applied], None] = lambda _, __: None,
 ) -> AuditedSource:
-    decisions = files_of(trusted, among, given.restored, origin_in_restored)
+    decisions = files_for_ledger(trusted, among, given.restored, origin_in_restored)
     restorations = max(
-        (_restorations(path, trusted) for path in decisions or [source / RESTORED_FILE]), key=len
+        (_read_restorations(path, trusted) for path in decisions or [source / RESTORED_FILE]),
+        key=len,
     )
-    history = history_of(trusted, among, given.members, source)
-    kept = read_signed(files_of(trusted, among, given.signed, _origin_in_signed), history)
+    history = longest_history(trusted, among, given.members, source)
+    kept = read_signed(files_for_ledger(trusted, among, given.signed, _origin_in_signed), history)
     shown, given_up = split_discarded(kept, restorations)
-    roots = {each.size: each.root for each in restorations} | roots_of(shown)
+    roots = {each.size: each.root for each in restorations} | signed_roots(shown)
     try:
-        if is_backup(source) and (endorsed := Backup(source).signed(trusted)):
+        if is_backup(source) and (endorsed := Backup(source).signed_checkpoint(trusted)):
             tree = endorsed.checkpoint
             roots = {tree.size: tree.root} | roots
-        with _blocks(source) as (blocks, total), progress("checking the log") as advance:
+        with _open_blocks(source) as (blocks, total), progress("checking the log") as advance:
             found = audit(
                 trusted,
                 blocks,
@@ -283,7 +292,7 @@ def _origin_in_signed(path: Path) -> str:
 
 
 @contextmanager
-def _blocks(source: Path) -> Iterator[tuple[Blocks, int | None]]:
+def _open_blocks(source: Path) -> Iterator[tuple[BlockSource, int | None]]:
     """Opens the blocks of a backup, log file or node, with their count if known."""
     if is_backup(source):
         with Backup(source).log() as joined:
@@ -315,11 +324,11 @@ def open_store(directory: Path) -> Iterator[Store]:
         store.close()
 
 
-def roots_of(signed: Iterable[Signed]) -> dict[int, bytes]:
+def signed_roots(signed: Iterable[SignedTreeHead]) -> dict[int, bytes]:
     """Maps each signed log size to its Merkle root, and raises if one size has two different
     roots.
     """
-    found: dict[int, Signed] = {}
+    found: dict[int, SignedTreeHead] = {}
     for each in signed:
         other = found.setdefault(each.size, each)
         if other.root != each.root:
@@ -331,7 +340,7 @@ def roots_of(signed: Iterable[Signed]) -> dict[int, bytes]:
     return {size: each.root for size, each in found.items()}
 
 
-def read_signed(paths: Iterable[Path], history: History) -> list[Signed]:
+def read_signed(paths: Iterable[Path], history: History) -> list[SignedTreeHead]:
     """Reads and verifies signed receipts and checkpoints from files.
 
     Raises:
@@ -340,7 +349,7 @@ def read_signed(paths: Iterable[Path], history: History) -> list[Signed]:
     found = []
     for path in paths:
         try:
-            found.append(signed_in(str(path), parse_sent(path.read_bytes(), _parse), history))
+            found.append(read_tree_head(str(path), parse_sent(path.read_bytes(), _parse), history))
         except OSError as error:
             raise ConfigurationError(f"Failed to read {path}: {error.strerror}.") from error
         except UnknownNodesError as error:
@@ -354,7 +363,7 @@ def _parse(text: str) -> SignedReceipt | Note:
     return SignedReceipt.parse(text) if text.startswith(FIRST_LINE) else Note.parse(text)
 
 
-def _restorations(path: Path, genesis: Genesis) -> tuple[Restoration, ...]:
+def _read_restorations(path: Path, genesis: Genesis) -> tuple[Restoration, ...]:
     """Reads and verifies restore decisions. Returns () if the file does not exist.
 
     Raises:
@@ -368,7 +377,7 @@ def _restorations(path: Path, genesis: Genesis) -> tuple[Restoration, ...]:
         raise CommandFailed(f"{path} is not a valid restore decision: {error}.") from error
 
 
-def _report(audited: AuditedSource) -> Report:
+def _build_report(audited: AuditedSource) -> Report:
     found, genesis = audited.found, audited.genesis
     restorations, given_up = audited.restorations, audited.given_up
     first, last = map(format_instant, (found.first_ns, found.last_ns))

@@ -9,7 +9,7 @@ from typing import Any, Final, TypeVar
 
 import typer
 
-from tallystick.cli.support.output import Report, Table, fields_of, print_json, steps_of
+from tallystick.cli.support.output import Report, Table, json_amounts, json_fields, print_json
 from tallystick.texts.amounts import format_amount
 from tallystick.texts.escaping import for_terminal
 from tallystick.texts.timestamps import format_instant
@@ -50,7 +50,7 @@ def print_crossings(
         )
         return
     for letter, (name, report) in zip("AB", reports, strict=True):
-        _heading(f"Ledger {letter}: {name}", is_first=letter == "A")
+        _print_heading(f"Ledger {letter}: {name}", is_first=letter == "A")
         report.print(as_json=False)
     for direction, here, there in zip(directions, "AB", "BA", strict=True):
         _DirectionPrinter(direction, here, there).print()
@@ -58,7 +58,7 @@ def print_crossings(
     Report({}, _summary(directions)).print(as_json=False)
 
 
-def _heading(text: str, *, is_first: bool = False) -> None:
+def _print_heading(text: str, *, is_first: bool = False) -> None:
     typer.echo(("" if is_first else "\n") + for_terminal(text))
 
 
@@ -68,7 +68,9 @@ def _count(count: int, noun: str) -> str:
 
 def _summary(directions: Sequence[Direction]) -> str:
     sent = sum(len(each.payments) for each in directions)
-    counts = {verdict: sum(len(each.having(verdict)) for each in directions) for verdict in Verdict}
+    counts = {
+        verdict: sum(len(each.with_verdict(verdict)) for each in directions) for verdict in Verdict
+    }
     shown = ", ".join(
         f"{count:,} {verdict.value}"
         for verdict, count in counts.items()
@@ -102,25 +104,29 @@ class _DirectionPrinter:
     def print(self) -> None:
         direction, here, there = self._direction, self._here, self._there
         if not direction.agents:
-            _heading(f"From {here} to {there}: no payments.")
+            _print_heading(f"From {here} to {there}: no payments.")
         for agent in direction.agents.values():
-            _heading(f"From {here} to {there}, through account {agent.account.hex()}")
+            _print_heading(f"From {here} to {there}, through account {agent.account.hex()}")
             columns = ("", "payments>", f"held on {here}>", "charged>", f"for payees on {there}>")
             Table(columns, list(self._rows(agent))).print()
         shorter = "Cannot be verified yet: the log of {} ends too early"
-        self._list("Faults", direction.faults, self._payment)
-        self._list("In progress", direction.having(Verdict.UNDER_WAY), self._payment)
-        self._list(shorter.format(there), direction.having(Verdict.NOT_JUDGED), self._payment)
+        self._list("Faults", direction.faults, self._format_payment)
+        self._list("In progress", direction.with_verdict(Verdict.UNDER_WAY), self._format_payment)
+        self._list(
+            shorter.format(there), direction.with_verdict(Verdict.NOT_JUDGED), self._format_payment
+        )
         elsewhere = f"{shorter.format(here)} or the hold is elsewhere"
-        self._list(elsewhere, direction.without_hold, self._transfer)
+        self._list(elsewhere, direction.without_hold, self._format_transfer)
         untied = "Paid from an account that no capture ties to the relayer"
-        self._list(untied, direction.by_others, self._transfer)
-        self._list(f"Refunded on {there}, not yet on {here}", direction.refunds_due, self._refund)
+        self._list(untied, direction.by_others, self._format_transfer)
+        self._list(
+            f"Refunded on {there}, not yet on {here}", direction.refunds_due, self._format_refund
+        )
 
     def _list(self, title: str, items: Sequence[_T], line: Callable[[_T], str]) -> None:
         if items:
-            _heading(f"{self._here} to {self._there}. {title}:")
-            rows = [(_hold(each), line(each)) for each in items[:_MAX_LISTED]]
+            _print_heading(f"{self._here} to {self._there}. {title}:")
+            rows = [(_format_hold(each), line(each)) for each in items[:_MAX_LISTED]]
             Table(("hold", "what"), rows).print()
         if len(items) > _MAX_LISTED:
             typer.echo(f"and {len(items) - _MAX_LISTED:,} more; --json lists all")
@@ -132,30 +138,30 @@ class _DirectionPrinter:
             if total.count or verdict in _ALWAYS_SHOWN
         }
         for label, total in totals.items():
-            amounts = (self._money(steps, unit) for unit, steps in total.amounts.items())
-            here = (self._money(steps, agent.unit) for steps in (total.held, total.charged))
+            amounts = (self._format_amount(steps, unit) for unit, steps in total.amounts.items())
+            here = (self._format_amount(steps, agent.unit) for steps in (total.held, total.charged))
             yield label, f"{total.count:,}", *here, " + ".join(amounts) or "0"
 
-    def _transfer(self, paid: Paid) -> str:
+    def _format_transfer(self, paid: Paid) -> str:
         at = f"record {paid.sequence} of {self._there}, {format_instant(paid.timestamp_ns)} UTC"
-        return f"{self._money(paid.amount, paid.unit)} paid by {at}"
+        return f"{self._format_amount(paid.amount, paid.unit)} paid by {at}"
 
-    def _refund(self, payment: Payment) -> str:
-        back = self._money(payment.refunded_there, payment.unit)
-        owed = self._money(payment.refund_due, self._payers_unit(payment))
+    def _format_refund(self, payment: Payment) -> str:
+        back = self._format_amount(payment.refunded_there, payment.unit)
+        owed = self._format_amount(payment.refund_due, self._payers_unit(payment))
         capture = f"record {payment.held.ended_at} of {self._here}"
         return f"the payee refunded {back}; the relayer owes {owed} of {capture}"
 
-    def _payment(self, payment: Payment) -> str:
+    def _format_payment(self, payment: Payment) -> str:
         held = payment.held
-        price = self._money(held.charged or held.maximum, self._payers_unit(payment))
-        amount = self._money(held.destination.amount, payment.unit)
-        return f"{self._fate(payment)} ({price} for {amount})"
+        price = self._format_amount(held.charged or held.maximum, self._payers_unit(payment))
+        amount = self._format_amount(held.destination.amount, payment.unit)
+        return f"{self._format_outcome(payment)} ({price} for {amount})"
 
     def _payers_unit(self, payment: Payment) -> UnitId:
         return self._direction.agents[payment.held.agent_account].unit
 
-    def _fate(self, payment: Payment) -> str:
+    def _format_outcome(self, payment: Payment) -> str:
         held, here, there = payment.held, self._here, self._there
         numbers = ", ".join(str(each.sequence) for each in payment.paid)
         paid = f"record{'s' if len(payment.paid) > 1 else ''} {numbers} of {there}"
@@ -175,32 +181,32 @@ class _DirectionPrinter:
         }
         return f"{payment.fault.value}: {details.get(payment.fault, paid)}{differs}"
 
-    def _money(self, steps: int, unit: UnitId | None) -> str:
+    def _format_amount(self, steps: int, unit: UnitId | None) -> str:
         if unit is None:
             return f"{_count(steps, 'minor unit')} (no such account)"
         return format_amount(steps, *self._direction.units[unit])
 
 
-def _hold(item: Payment | Paid) -> str:
+def _format_hold(item: Payment | Paid) -> str:
     return (item.hold if isinstance(item, Paid) else item.held.hold).hex()
 
 
 def _direction_data(direction: Direction) -> dict[str, Any]:
     listed = {
         "faults": direction.faults,
-        "under_way": direction.having(Verdict.UNDER_WAY),
-        "not_judged": direction.having(Verdict.NOT_JUDGED),
+        "under_way": direction.with_verdict(Verdict.UNDER_WAY),
+        "not_judged": direction.with_verdict(Verdict.NOT_JUDGED),
         "refunds_due": direction.refunds_due,
     }
     return {
-        **fields_of(direction, "from_ledger to_ledger"),
+        **json_fields(direction, "from_ledger to_ledger"),
         "units": {
             unit.hex(): {"symbol": symbol, "exponent": exponent}
             for unit, (symbol, exponent) in direction.units.items()
         },
         "agents": [
             {
-                **fields_of(agent, "account owner unit"),
+                **json_fields(agent, "account owner unit"),
                 "sent": _total_data(agent.sent),
                 **{each.name.lower(): _total_data(total) for each, total in agent.totals.items()},
             }
@@ -214,24 +220,24 @@ def _direction_data(direction: Direction) -> dict[str, Any]:
 
 def _total_data(total: Total) -> dict[str, Any]:
     amounts = {(unit or b"").hex(): str(steps) for unit, steps in total.amounts.items()}
-    return {"count": total.count, **steps_of(total, "held charged"), "amounts": amounts}
+    return {"count": total.count, **json_amounts(total, "held charged"), "amounts": amounts}
 
 
 def _payment_data(payment: Payment) -> dict[str, Any]:
     held = payment.held
     return {
-        **fields_of(held, "hold sequence payer_account agent_account expires_at_ns status"),
-        **fields_of(held, "ended_at delivered reason"),
-        **steps_of(held, "held=maximum charged"),
-        **fields_of(held.destination, "payee_account=account"),
-        **steps_of(held.destination, "amount"),
-        **fields_of(payment, "unit fault"),
-        **steps_of(payment, "refunded_there refunded_here refund_due"),
+        **json_fields(held, "hold sequence payer_account agent_account expires_at_ns status"),
+        **json_fields(held, "ended_at delivered reason"),
+        **json_amounts(held, "held=maximum charged"),
+        **json_fields(held.destination, "payee_account=account"),
+        **json_amounts(held.destination, "amount"),
+        **json_fields(payment, "unit fault"),
+        **json_amounts(payment, "refunded_there refunded_here refund_due"),
         "paid": [_paid_data(each) for each in payment.paid],
     }
 
 
 def _paid_data(paid: Paid) -> dict[str, Any]:
-    return fields_of(paid, "hold sequence timestamp_ns owner unit misfit") | steps_of(
+    return json_fields(paid, "hold sequence timestamp_ns owner unit misfit") | json_amounts(
         paid, "amount"
     )

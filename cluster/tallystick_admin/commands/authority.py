@@ -16,14 +16,14 @@ from cryptography import x509
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.serialization import Encoding
 
-from tallystick.cli.support.options import Options, once_signed
+from tallystick.cli.support.options import Options, approval_message
 from tallystick.cli.support.output import CommandFailed, Table
 from tallystick.cli.support.session import Session
 from tallystick.errors import ConfigurationError, RecordRefused
 from tallystick.limits import MEMBERS_EVERY_S
 from tallystick.profile import load_profile
 from tallystick.texts.text_files import write_text
-from tallystick_admin.certificates import Nodes, authorities_in
+from tallystick_admin.certificates import Nodes, parse_ca_bundle
 from tallystick_cluster import pki
 from tallystick_cluster.commands.error_conversion import command_errors
 from tallystick_cluster.errors import ClusterError
@@ -55,18 +55,22 @@ def renew(
     with command_errors(), options.session() as opened:
         authority = pki.read_ca(directory or opened.directory / AUTHORITY_DIRECTORY)
         nodes = _nodes(options, opened)
-        _warn_if_recent(opened, authorities_in(authority.certificate_pem))
+        _warn_if_recent(opened, parse_ca_bundle(authority.certificate_pem))
         # Send the CA to all nodes first: a node rejects certificates from an unknown CA.
-        _require_all(_each(nodes, lambda member: nodes.offer(member, [authority.certificate_pem])))
+        _require_all(
+            _run_on_each_node(
+                nodes, lambda member: nodes.offer(member, [authority.certificate_pem])
+            )
+        )
 
         def sign(member: Member) -> None:
-            shown = nodes.certificate_of(member)
+            shown = nodes.fetch_certificate(member)
             now_ns = time.time_ns()
             signed = pki.replace_certificate(authority, shown, member.raft_id, now_ns=now_ns)
             nodes.offer(member, [signed])
 
-        done = _each(nodes, sign)
-    _report(options, done, "renewed", "The certificates are renewed")
+        done = _run_on_each_node(nodes, sign)
+    _report_results(options, done, "renewed", "The certificates are renewed")
 
 
 @app.command()
@@ -88,17 +92,19 @@ def add(
         if not (directory / pki.CA_KEY_FILE).exists():
             pki.write_ca(directory, pki.make_ca(now_ns=time.time_ns()))
         path = _ca_file(options)
-        (new,) = authorities_in(pki.read_ca(directory).certificate_pem)
-        present = [each for each in authorities_in(path.read_bytes()) if each != new]
-        missing = max(_order(opened, AuthorityOperation.ADD, each) for each in (*present, new))
+        (new,) = parse_ca_bundle(pki.read_ca(directory).certificate_pem)
+        present = [each for each in parse_ca_bundle(path.read_bytes()) if each != new]
+        missing = max(
+            _propose_ca_change(opened, AuthorityOperation.ADD, each) for each in (*present, new)
+        )
         if missing:
-            options.report({"missing_signatures": missing}, once_signed(missing, ""))
+            options.report({"missing_signatures": missing}, approval_message(missing, ""))
             return
         _write(path, [*present, new])
         nodes = _nodes(options, opened)
         certificate = new.public_bytes(Encoding.PEM)
-        done = _each(nodes, lambda member: nodes.offer(member, [certificate]))
-    _report(options, done, "trusted", f"{directory} is trusted alongside the current CA")
+        done = _run_on_each_node(nodes, lambda member: nodes.offer(member, [certificate]))
+    _report_results(options, done, "trusted", f"{directory} is trusted alongside the current CA")
     typer.echo(
         f"Wait at least {MEMBERS_EVERY_S / 60:.0f} minutes before `tallystick authority renew`, so "
         "that running clients learn of the new CA.",
@@ -115,9 +121,9 @@ def end(
 ) -> None:
     """Stop trusting a certificate authority. Requires the operators' approval."""
     with command_errors(), options.session(sends=True) as opened:
-        (ended,) = authorities_in(certificate.read_bytes())
+        (ended,) = parse_ca_bundle(certificate.read_bytes())
         path = _ca_file(options)
-        left = [each for each in authorities_in(path.read_bytes()) if each != ended]
+        left = [each for each in parse_ca_bundle(path.read_bytes()) if each != ended]
         if not left:
             raise CommandFailed(
                 "Cannot remove the profile's only certificate authority.",
@@ -126,20 +132,21 @@ def end(
         nodes = _nodes(options, opened)
 
         def look(member: Member) -> None:
-            (shown,) = authorities_in(nodes.certificate_of(member))
+            (shown,) = parse_ca_bundle(nodes.fetch_certificate(member))
             if not any(is_issued_by(shown, each) for each in left):
                 raise ClusterError(
                     f"node {member.raft_id} still has a certificate signed by the CA that you want"
                     " to remove"
                 )
 
-        _require_all(_each(nodes, look))
+        _require_all(_run_on_each_node(nodes, look))
         _warn_if_recent(opened, left)
-        missing = _order(opened, AuthorityOperation.END, ended)
+        missing = _propose_ca_change(opened, AuthorityOperation.END, ended)
         if not missing:
             _write(path, left)
     options.report(
-        {"missing_signatures": missing}, once_signed(missing, "The old CA is no longer trusted.")
+        {"missing_signatures": missing},
+        approval_message(missing, "The old CA is no longer trusted."),
     )
 
 
@@ -162,7 +169,9 @@ def _warn_if_recent(opened: Session, authorities: list[x509.Certificate]) -> Non
         )
 
 
-def _order(opened: Session, operation: AuthorityOperation, about: x509.Certificate) -> int:
+def _propose_ca_change(
+    opened: Session, operation: AuthorityOperation, about: x509.Certificate
+) -> int:
     """Proposes adding or removing a CA and returns the number of missing signatures.
 
     Returns 0 if the change is already in effect.
@@ -176,7 +185,7 @@ def _order(opened: Session, operation: AuthorityOperation, about: x509.Certifica
     return receipt.missing_signatures
 
 
-def _each(nodes: Nodes, work: Callable[[Member], None]) -> dict[int, str]:
+def _run_on_each_node(nodes: Nodes, work: Callable[[Member], None]) -> dict[int, str]:
     """Runs `work` on each node, and returns the error messages by Raft ID, with "" for success."""
     done = {}
     for member in nodes.members:
@@ -193,7 +202,7 @@ def _require_all(done: dict[int, str]) -> None:
         raise CommandFailed(f"{'; '.join(failed)}.", advice="This step must succeed on all nodes.")
 
 
-def _report(options: Options, done: dict[int, str], word: str, summary: str) -> None:
+def _report_results(options: Options, done: dict[int, str], word: str, summary: str) -> None:
     failed = [each for each, why in done.items() if why]
     rest = f"; {len(failed)} failed. Run this again later." if failed else "."
     rows = [(str(raft_id), why or word) for raft_id, why in done.items()]

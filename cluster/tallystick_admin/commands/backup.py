@@ -23,17 +23,17 @@ from tallystick.errors import (
 from tallystick.texts.escaping import for_terminal
 from tallystick.texts.members_files import read_given
 from tallystick_admin.backup import MIB, back_up
-from tallystick_admin.backup_locations import members_in, storage_at
+from tallystick_admin.backup_locations import open_storage, read_members
 from tallystick_admin.backup_repair import repair
 from tallystick_admin.commands.audit import open_store
-from tallystick_cluster.commands.error_conversion import command_errors, reason_of
+from tallystick_cluster.commands.error_conversion import command_errors, error_text
 from tallystick_cluster.commands.progress import progress
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.members_file import MembersFile, file_name
 from tallystick_node.backups.files import CONTENTS_FILE, Backup, BackupError, DamagedBackupError
-from tallystick_node.backups.restore import add_log_of
+from tallystick_node.backups.restore import append_node_log
 from tallystick_node.backups.storage import Storage, StorageError
-from tallystick_node.backups.writer import Writer
+from tallystick_node.backups.writer import BackupWriter
 from tallystick_node.config import NodeConfig
 from tallystick_node.errors import NodeError
 from tallystick_node.peers.identity import NodeIdentity
@@ -85,7 +85,7 @@ def backup(
             "--repair cannot be used with --from.",
             advice="To replace a damaged backup, use --from with an empty directory.",
         )
-    storage = storage_at(directory)
+    storage = open_storage(directory)
     if node is not None:
         options.print(_add_from(node, storage))
         return
@@ -107,16 +107,18 @@ def backup(
             raise CommandFailed(f"The backup is damaged: {error}.") from error
         except LedgerForked as error:
             raise CommandFailed(
-                f"{_whole(found)}, but the ledger's log no longer contains all of it: "
+                f"{_describe_extent(found)}, but the ledger's log no longer contains all of it: "
                 f"{error.details}"
             ) from error
         except (NodeError, OSError, TallystickError) as error:
-            why = error.details if isinstance(error, TallystickError) else f"{reason_of(error)}."
-            raise CommandFailed(f"{_whole(found)}, but could not be extended: {why}") from error
+            why = error.details if isinstance(error, TallystickError) else f"{error_text(error)}."
+            raise CommandFailed(
+                f"{_describe_extent(found)}, but could not be extended: {why}"
+            ) from error
         opened.client.proofs.report_backup()
     for complaint in complaints:
         typer.echo(f"tallystick: switched to another node: {for_terminal(complaint)}", err=True)
-    options.print(_report(found, found.contents.tree.size - before.tree.size))
+    options.print(_build_report(found, found.contents.tree.size - before.tree.size))
 
 
 def _add_from(node: Path, storage: Storage) -> Report:
@@ -124,12 +126,12 @@ def _add_from(node: Path, storage: Storage) -> Report:
         identity = NodeIdentity.load(node, NodeConfig.load(node).raft_id)
         found = _open(storage, identity.genesis)
         before, threads = found.contents, processor_count()
-        writer = Writer(found, threads=threads)
+        writer = BackupWriter(found, threads=threads)
         try:
             with open_store(node) as store, progress("checking the node's log") as advance:
                 last = store.last_index
-                _take_members_file(node, found, writer)
-                add_log_of(
+                _adopt_members_file(node, found, writer)
+                append_node_log(
                     store,
                     identity,
                     found,
@@ -143,16 +145,16 @@ def _add_from(node: Path, storage: Storage) -> Report:
             found.write_restorations(identity.restorations)
     except (NodeError, OSError) as error:
         raise CommandFailed(
-            f"Failed to extend the backup from {node}: {reason_of(error)}."
+            f"Failed to extend the backup from {node}: {error_text(error)}."
         ) from error
-    return _report(found, found.contents.tree.size - before.tree.size)
+    return _build_report(found, found.contents.tree.size - before.tree.size)
 
 
-def _take_members_file(node: Path, found: Backup, writer: Writer) -> None:
+def _adopt_members_file(node: Path, found: Backup, writer: BackupWriter) -> None:
     """Saves and uses the node's members file, unless the backup has a longer one."""
     name = file_name(found.genesis.ledger_id)
     files = [MembersFile(found.genesis)]
-    readers = [partial(members_in, found)]
+    readers = [partial(read_members, found)]
     if (node / name).exists():
         readers.append(partial(read_given, node / name))
     for read in readers:
@@ -163,7 +165,7 @@ def _take_members_file(node: Path, found: Backup, writer: Writer) -> None:
     longest = max(files, key=lambda each: len(each.steps))
     if longest.steps:
         found.storage.write(name, longest.encode().encode())
-    writer.use_proofs(longest.steps)
+    writer.import_proofs(longest.steps)
 
 
 def _open(storage: Storage, genesis: Genesis) -> Backup:
@@ -186,13 +188,13 @@ def _repair(client: Client, found: Backup, rate: float) -> None:
     try:
         repaired = repair(client, found, Throttle(rate * MIB))
     except (NodeError, OSError) as error:
-        raise CommandFailed(f"Failed to repair the backup: {reason_of(error)}.") from error
+        raise CommandFailed(f"Failed to repair the backup: {error_text(error)}.") from error
     for name in repaired:
         typer.echo(f"tallystick: repaired {for_terminal(name)}", err=True)
 
 
 def _copy(client: Client, found: Backup, rate: float, quorum: int | None) -> list[str]:
-    writer = Writer(found, threads=processor_count())
+    writer = BackupWriter(found, threads=processor_count())
     try:
         with progress("copying the log") as advance:
             return back_up(
@@ -202,12 +204,12 @@ def _copy(client: Client, found: Backup, rate: float, quorum: int | None) -> lis
         writer.close()
 
 
-def _whole(found: Backup) -> str:
+def _describe_extent(found: Backup) -> str:
     last = found.contents.next_sequence - 1
     return (f"The backup is complete up to record {last:,}") if last else ("The backup is empty")
 
 
-def facts_of(found: Backup) -> tuple[dict[str, object], list[tuple[str, str]]]:
+def describe_backup(found: Backup) -> tuple[dict[str, object], list[tuple[str, str]]]:
     """Describes a backup, as JSON data and as report lines."""
     contents, keys = found.contents, found.private_keys()
     data: dict[str, object] = {
@@ -218,7 +220,7 @@ def facts_of(found: Backup) -> tuple[dict[str, object], list[tuple[str, str]]]:
         "private_keys": keys,
     }
     facts = [("ledger", found.genesis.ledger_id.hex())]
-    signed = found.signed()
+    signed = found.signed_checkpoint()
     if signed is not None:
         last_ns = contents.next_timestamp_ns - 1
         data |= {
@@ -234,10 +236,12 @@ def facts_of(found: Backup) -> tuple[dict[str, object], list[tuple[str, str]]]:
     return data, [*facts, ("private keys", held)]
 
 
-def _report(found: Backup, added: int) -> Report:
+def _build_report(found: Backup, added: int) -> Report:
     with command_errors():
-        data, facts = facts_of(found)
+        data, facts = describe_backup(found)
     came = f"{added:,} envelope{'' if added == 1 else 's'}" if added else "nothing"
     return Report(
-        {**data, "added": added}, f"{_whole(found)}; {came} added since the last run.", facts
+        {**data, "added": added},
+        f"{_describe_extent(found)}; {came} added since the last run.",
+        facts,
     )

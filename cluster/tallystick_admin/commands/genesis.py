@@ -10,14 +10,18 @@ from typing import Annotated
 import typer
 
 from tallystick import marketplace
-from tallystick.cli.support.formatting import duration
+from tallystick.cli.support.formatting import format_duration
 from tallystick.cli.support.genesis_file import read_genesis
 from tallystick.cli.support.output import CommandFailed, Report
 from tallystick.errors import ConfigurationError, InvalidArgument
 from tallystick.errors.missing_extras import not_installed
 from tallystick.keys.keyfile import read_key_file
 from tallystick_cluster.commands.options import ReferenceDaysOption, RulesOption
-from tallystick_cluster.genesis_parameters import DEFAULT_LIFETIME_S, DEFAULT_REFERENCE_DAYS, Terms
+from tallystick_cluster.genesis_parameters import (
+    DEFAULT_LIFETIME_S,
+    DEFAULT_REFERENCE_DAYS,
+    GenesisParameters,
+)
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.genesis import Genesis, GenesisNode
 from tallystick_ledger.governance.membership import Membership
@@ -87,7 +91,7 @@ def new(
     as_json: _Json = False,
 ) -> None:
     """Create the genesis file of a new ledger. Its hash becomes the ledger's ID."""
-    terms = Terms(
+    terms = GenesisParameters(
         origin=origin,
         operators=tuple(operator_key(each) for each in operator or ()),
         operator_quorum=quorum,
@@ -102,13 +106,13 @@ def new(
     if template is not None and not node:
         genesis = _make_cluster(path, terms)
     else:
-        genesis = _make(terms, node or ())
+        genesis = _build_genesis(terms, node or ())
         if template is not None:
             path.mkdir(mode=0o700, parents=True, exist_ok=True)
         _write(file, genesis.encode())
     if template is not None:
         _write(plan, marketplace.TEMPLATE.encode())
-    _report(file, genesis).print(as_json=as_json)
+    _build_report(file, genesis).print(as_json=as_json)
 
 
 @app.command()
@@ -116,7 +120,7 @@ def show(
     path: Annotated[Path, typer.Argument(help="Genesis file to show.")], as_json: _Json = False
 ) -> None:
     """Show the contents of a genesis file and its ledger ID."""
-    _report(path, read_genesis(path)).print(as_json=as_json)
+    _build_report(path, read_genesis(path)).print(as_json=as_json)
 
 
 @app.command()
@@ -136,7 +140,7 @@ def policy(
     typer.echo(checkpoints.policy(genesis, quorum), nl=False)
 
 
-def _report(path: Path, genesis: Genesis) -> Report:
+def _build_report(path: Path, genesis: Genesis) -> Report:
     data = {
         "path": str(path),
         "ledger_id": genesis.ledger_id.hex(),
@@ -162,39 +166,39 @@ def _report(path: Path, genesis: Genesis) -> Report:
     }
     facts = [
         ("origin", genesis.origin),
-        ("operators", f"{len(genesis.operators)}; {_decide(genesis)}"),
+        ("operators", f"{len(genesis.operators)}; {_describe_quorum(genesis)}"),
         ("rules", f"version {genesis.rules_version} at genesis"),
         *((f"node {node.raft_id}", node.ledger_key.hex()) for node in genesis.nodes),
         (
             "idempotency keys",
-            f"kept for {duration(genesis.reference_window_ns)}",
+            f"kept for {format_duration(genesis.reference_window_ns)}",
         ),
-        ("envelope lifetime", f"up to {duration(genesis.max_lifetime_ns)}"),
-        ("hold lifetime", f"up to {duration(genesis.hold_max_lifetime_ns)}"),
-        ("closed holds", f"kept for {duration(genesis.hold_retention_ns)}"),
+        ("envelope lifetime", f"up to {format_duration(genesis.max_lifetime_ns)}"),
+        ("hold lifetime", f"up to {format_duration(genesis.hold_max_lifetime_ns)}"),
+        ("closed holds", f"kept for {format_duration(genesis.hold_retention_ns)}"),
     ]
     return Report(data, f"Ledger {genesis.ledger_id.hex()}", facts)
 
 
-def _decide(genesis: Genesis) -> str:
+def _describe_quorum(genesis: Genesis) -> str:
     quorum = genesis.operator_quorum
     if quorum == 1 or not Rules.of(genesis.rules_version).operators_agree:
         return "each can act alone"
     return f"{quorum} must sign each proposal"
 
 
-def _make(terms: Terms, nodes: Sequence[str]) -> Genesis:
+def _build_genesis(terms: GenesisParameters, nodes: Sequence[str]) -> Genesis:
     if not nodes or not terms.operators:
         raise InvalidArgument(
             "A genesis requires at least one --operator and one --node.", advice="See --help."
         )
     try:
-        return terms.genesis(os.urandom(32), [_node(each) for each in nodes])
+        return terms.genesis(os.urandom(32), [_parse_node(each) for each in nodes])
     except LedgerError as error:
         raise InvalidArgument(f"Invalid genesis: {error}.") from error
 
 
-def _make_cluster(directory: Path, terms: Terms) -> Genesis:
+def _make_cluster(directory: Path, terms: GenesisParameters) -> Genesis:
     """Creates a local three-node cluster, without starting it, and returns its genesis."""
     try:
         from tallystick_cluster.commands.cluster import make_cluster  # noqa: PLC0415 - an extra
@@ -234,7 +238,7 @@ def operator_key(text: str) -> PublicKey:
     return read_key_file(Path(text)).key.public_key
 
 
-def _node(text: str) -> GenesisNode:
+def _parse_node(text: str) -> GenesisNode:
     parts = text.split(":")
     try:
         raft_id, transport_identity, ledger_key, cosigner_key = parts

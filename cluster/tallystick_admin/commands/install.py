@@ -14,8 +14,8 @@ from tallystick.texts.text_files import write_text
 from tallystick_admin.bundles import REQUEST_FILE, Bundle, KeyRequest
 from tallystick_cluster.commands.error_conversion import command_errors
 from tallystick_ledger.limits import MAX_NODES
-from tallystick_node.admin.join import FEWEST_DIGITS, confirms
-from tallystick_node.admin.key_backup import advice, keep, try_keep
+from tallystick_node.admin.join import FEWEST_DIGITS, matches_fingerprint
+from tallystick_node.admin.key_backup import back_up_keys, backup_advice, try_back_up_keys
 from tallystick_node.config import NodeConfig
 from tallystick_node.directory_sync import is_unused
 from tallystick_node.errors import NodeError
@@ -74,7 +74,7 @@ def install(
         _check_fingerprint(bundle, fingerprint)
         bundle.install(directory)
         (directory / REQUEST_FILE).unlink(missing_ok=True)
-    kept, warning = try_keep(directory)
+    kept, warning = try_back_up_keys(directory)
     if file.is_file() and not file.is_symlink():  # not a pipe, or /dev/stdin
         with suppress(OSError):
             file.unlink()
@@ -101,7 +101,7 @@ def _check_fingerprint(bundle: Bundle, typed: str | None) -> None:
     """A bundle without keys may travel openly, and anybody can make one for a founder's keys."""
     if typed is None and bundle.has_keys:
         return
-    if not confirms(typed or "", bundle.fingerprint):
+    if not matches_fingerprint(typed or "", bundle.fingerprint):
         raise InvalidArgument(
             "The bundle's fingerprint was not confirmed, so nothing was installed.",
             advice=f"Get at least {FEWEST_DIGITS} digits from whoever prepared the ledger, over a "
@@ -140,5 +140,5 @@ def save_keys(
                 f"{target} has the keys of another node.",
                 advice="Give each node's key backup its own directory.",
             )
-        copy = keep(directory, target)
-    Report({"kept": str(copy)}, advice(copy)).print(as_json=as_json)
+        copy = back_up_keys(directory, target)
+    Report({"kept": str(copy)}, backup_advice(copy)).print(as_json=as_json)

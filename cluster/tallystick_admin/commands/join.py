@@ -16,7 +16,7 @@ import typer
 
 from tallystick import Receipt
 from tallystick.cli.support.formatting import moment
-from tallystick.cli.support.options import Options, once_signed
+from tallystick.cli.support.options import Options, approval_message
 from tallystick.cli.support.output import Report
 from tallystick.cli.support.session import Session
 from tallystick.errors import ConfigurationError, InvalidArgument
@@ -26,8 +26,8 @@ from tallystick.transport.nodes import require_address
 from tallystick_admin.certificates import Nodes
 from tallystick_admin.commands.addresses import (
     NodeAddresses,
-    host_of,
     is_loopback,
+    parse_host,
     read_place,
     settings,
 )
@@ -47,12 +47,18 @@ from tallystick_ledger.ids import TimestampNs
 from tallystick_ledger.limits import MAX_RAFT_ID
 from tallystick_ledger.records import Node, NodeDetails, NodeKeys, NodeOperation, NodeRole
 from tallystick_ledger.signing.keys import SigningKey
-from tallystick_node.admin.join import FEWEST_DIGITS, JOINING_FILE, VALID_NS, JoinFile, confirms
-from tallystick_node.admin.key_backup import try_keep
+from tallystick_node.admin.join import (
+    FEWEST_DIGITS,
+    JOINING_FILE,
+    VALID_NS,
+    JoinFile,
+    matches_fingerprint,
+)
+from tallystick_node.admin.key_backup import try_back_up_keys
 from tallystick_node.config import CONFIG_FILE
 from tallystick_node.directory_sync import is_unused
 from tallystick_node.errors import JoiningError
-from tallystick_node.peers.certificates import is_good_certificate
+from tallystick_node.peers.certificates import is_valid_certificate
 from tallystick_node.peers.identity import (
     CERTIFICATE_FILE,
     COSIGNER_SEED_FILE,
@@ -82,7 +88,7 @@ def invite(
     with `node admit`.
     """
     with command_errors(file), options.session() as opened:
-        genesis, authorities, membership = ledger_of(options, opened)
+        genesis, authorities, membership = load_ledger_info(options, opened)
         wanted = raft_id or max(membership.known) + 1
         if wanted in membership.known:
             raise JoiningError(f"Raft ID {wanted} is or was in use, and IDs cannot be reused")
@@ -126,8 +132,8 @@ def join(
             )
         if not is_unused(directory):
             raise JoiningError(f"{directory} is not empty: each node needs its own directory")
-        answer = _make(found, directory, place)
-        _, advice = try_keep(directory)
+        answer = _init_node(found, directory, place)
+        _, advice = try_back_up_keys(directory)
     path = directory / JOINING_FILE
     Report(
         {"raft_id": found.raft_id, "file": str(path), "fingerprint": answer.fingerprint},
@@ -205,8 +211,8 @@ def admit(
             "missing_signatures": approval.missing,
             **({"delivered": approval.is_delivered} if rekey else {}),
         },
-        f"{once_signed(approval.missing, f'Node {raft_id} {done}.')} {todo}",
-        [("certificate for", ", ".join(pki.names_in(approval.file.certificate)))],
+        f"{approval_message(approval.missing, f'Node {raft_id} {done}.')} {todo}",
+        [("certificate for", ", ".join(pki.certificate_hosts(approval.file.certificate)))],
     )
 
 
@@ -266,7 +272,7 @@ def sign(
     """
     with command_errors(file), options.session(sends=True) as opened:
         found = read_join_file(file)
-        genesis, authorities, membership = ledger_of(options, opened)
+        genesis, authorities, membership = load_ledger_info(options, opened)
         if found.genesis != genesis:
             raise JoiningError(f"the file is for another ledger, {found.genesis.ledger_id.hex()}")
         found = replace(found, nodes=membership.rows)
@@ -276,9 +282,11 @@ def sign(
         _check_move(found, membership, is_meant=move is not None)
         directory = authority or opened.directory / AUTHORITY_DIRECTORY
         is_recorded = is_listed = _is_listed(found, membership)
-        certificate = _certify(found, directory, authorities, extra, is_listed=is_listed)
+        certificate = _ensure_certificate(found, directory, authorities, extra, is_listed=is_listed)
         # First, because the node's old keys stop working once the change is in the ledger.
-        is_delivered = bool(rekey and member and _deliver(authorities, member, certificate))
+        is_delivered = bool(
+            rekey and member and _send_certificate(authorities, member, certificate)
+        )
         if move:
             endpoints, addresses = opened.client.endpoints, found.details.addresses
             is_recorded = has_recorded_address(genesis, authorities, endpoints, move, addresses)
@@ -325,7 +333,7 @@ def with_proposal(
     return replace(file, order=order.encode(os.urandom(order.nonce_bytes)), certificate=certificate)
 
 
-def _make(invitation: JoinFile, directory: Path, place: NodeAddresses) -> JoinFile:
+def _init_node(invitation: JoinFile, directory: Path, place: NodeAddresses) -> JoinFile:
     """Initialises a new node's directory and returns its completed join file."""
     genesis, raft_id = invitation.genesis, invitation.raft_id
     places = {raft_id: place}
@@ -334,7 +342,7 @@ def _make(invitation: JoinFile, directory: Path, place: NodeAddresses) -> JoinFi
             places[each.raft_id] = NodeAddresses(each.client_address, each.peer_address)
     answer = make_keys(invitation, directory, place, NodeOperation.INVITE)
     write_text(directory / CONFIG_FILE, settings(raft_id, places))
-    initialise(directory, genesis.encode(), raft_id, nodes=answer.nodes_with_newcomer)
+    initialise(directory, genesis.encode(), raft_id, nodes=answer.nodes_with_invitee)
     write_text(directory / JOINING_FILE, answer.text)
     return answer
 
@@ -357,7 +365,7 @@ def _check(
         JoiningError: The file was altered, or claims another node's ID or address.
     """
     details = joining.details
-    if not confirms(fingerprint, joining.fingerprint):
+    if not matches_fingerprint(fingerprint, joining.fingerprint):
         raise JoiningError(
             "the fingerprint does not match. The file may have been altered in transit: get at "
             f"least {FEWEST_DIGITS} digits from the node's administrator"
@@ -387,11 +395,11 @@ def _check(
     if joining.raft_id in membership.gone:
         raise JoiningError(f"node {joining.raft_id} has left the ledger and cannot rejoin")
     others = " ".join(each.addresses for each in membership.peers(joining.raft_id).values())
-    taken = set(map(host_of, others.split()))
+    taken = set(map(parse_host, others.split()))
     extra = (f"[{each}]:1" if ":" in each else f"{each}:1" for each in extra_names)
     for each in (*details.addresses.split(" "), *extra):
         require_address(each)
-        host = host_of(each)
+        host = parse_host(each)
         is_name = pki.names_other_node(host, joining.raft_id)
         is_odd = read_place(each.rpartition(":")[0]) is None  # such as *.example.org
         is_shared = host in taken and not is_loopback(host)
@@ -438,24 +446,28 @@ def _check_move(joining: JoinFile, membership: Membership, *, is_meant: bool) ->
 def _extra_names(joining: JoinFile, member: Member | None, authorities: bytes) -> list[str]:
     """Returns the names that a member's current certificate has besides its address."""
     former = joining.former_certificate
-    if member is None or not is_good_certificate(former, member.transport_identity, authorities):
+    if member is None or not is_valid_certificate(former, member.transport_identity, authorities):
         return []
-    own = {pki.node_name(member.raft_id), *map(host_of, member.addresses.split())}
-    return [each for each in pki.names_in(former) if each in pki.DEFAULT_NAMES or each not in own]
+    own = {pki.node_name(member.raft_id), *map(parse_host, member.addresses.split())}
+    return [
+        each
+        for each in pki.certificate_hosts(former)
+        if each in pki.DEFAULT_NAMES or each not in own
+    ]
 
 
-def _deliver(authorities: bytes, member: Member, certificate: bytes) -> bool:
+def _send_certificate(authorities: bytes, member: Member, certificate: bytes) -> bool:
     """Sends a running node the certificate for its new keys. Returns whether it has taken it."""
     nodes = Nodes(authorities, ())
     try:
-        nodes.certificate_of(member)  # another node may have reported a false address
+        nodes.fetch_certificate(member)  # another node may have reported a false address
         nodes.offer(member, [certificate], within_s=0)
     except ClusterError:
         return False
     return True
 
 
-def _certify(
+def _ensure_certificate(
     joining: JoinFile,
     directory: Path,
     authorities: bytes,
@@ -465,9 +477,9 @@ def _certify(
 ) -> bytes:
     """Returns a CA-signed certificate for the joining node, issuing one if needed."""
     hosts, key = joining.details.addresses.split(" "), joining.details.keys.transport_identity
-    names = tuple(map(host_of, hosts))
-    if is_good_certificate(joining.certificate, key, authorities) and {*names} <= {
-        *pki.names_in(joining.certificate)
+    names = tuple(map(parse_host, hosts))
+    if is_valid_certificate(joining.certificate, key, authorities) and {*names} <= {
+        *pki.certificate_hosts(joining.certificate)
     }:
         return joining.certificate
     if not (directory / pki.CA_KEY_FILE).exists():
@@ -502,7 +514,7 @@ def _order(opened: Session, joining: JoinFile) -> Receipt:
     return receipt
 
 
-def ledger_of(options: Options, opened: Session) -> tuple[Genesis, bytes, Membership]:
+def load_ledger_info(options: Options, opened: Session) -> tuple[Genesis, bytes, Membership]:
     """Returns the ledger's genesis, CA certificates and verified membership."""
     genesis, authorities = opened.client.genesis, load_profile(options.profile).trusted()
     if genesis is None or authorities is None:

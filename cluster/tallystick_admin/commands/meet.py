@@ -11,7 +11,7 @@ from typing import Annotated
 import typer
 
 from tallystick.cli.support.options import Options
-from tallystick_admin.commands.join import ledger_of
+from tallystick_admin.commands.join import load_ledger_info
 from tallystick_cluster.commands.error_conversion import command_errors
 from tallystick_node.config import NodeConfig
 from tallystick_node.directory_sync import replace_file
@@ -27,7 +27,7 @@ def meet(
     the cluster.
     """
     with command_errors(directory), options.session() as opened:
-        genesis, _, membership = ledger_of(options, opened)
+        genesis, _, membership = load_ledger_info(options, opened)
         identity = NodeIdentity.load(directory, NodeConfig.load(directory).raft_id)
         if identity.genesis != genesis:
             raise WrongStoreError(f"{directory} belongs to another ledger")

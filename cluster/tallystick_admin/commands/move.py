@@ -20,7 +20,7 @@ from tallystick.cli.support.output import Report
 from tallystick.errors import InvalidArgument
 from tallystick.errors.missing_extras import not_installed
 from tallystick.texts.text_files import read_text, write_text
-from tallystick_admin.commands.addresses import NodeAddresses, host_of, is_loopback, ports_of
+from tallystick_admin.commands.addresses import NodeAddresses, is_loopback, node_ports, parse_host
 from tallystick_admin.commands.join import read_join_file, require_place, sign, with_proposal
 from tallystick_cluster.agreed_membership import has_recorded_address
 from tallystick_cluster.commands.error_conversion import command_errors
@@ -28,12 +28,12 @@ from tallystick_cluster.layout import ClusterLayout
 from tallystick_cluster.node_status import POLL_S
 from tallystick_ledger.records import NodeOperation
 from tallystick_node.admin.join import VALID_NS, JoinFile
-from tallystick_node.admin.key_backup import keep
+from tallystick_node.admin.key_backup import back_up_keys
 from tallystick_node.admin.key_rotation import NEXT_DIRECTORY
 from tallystick_node.config import CONFIG_FILE, NodeConfig
 from tallystick_node.directory_sync import replace_file
 from tallystick_node.errors import JoiningError
-from tallystick_node.peers.certificates import is_good_certificate
+from tallystick_node.peers.certificates import is_valid_certificate
 from tallystick_node.peers.identity import NodeIdentity
 
 MOVE_FILE: Final = "move.json"
@@ -60,7 +60,7 @@ def move(
     layout = ClusterLayout.around(directory)
     place = require_place(host)
     path = directory / MOVE_FILE
-    if layout is not None and not is_loopback(host_of(place.client)):
+    if layout is not None and not is_loopback(parse_host(place.client)):
         raise InvalidArgument(
             f"Invalid host for a node of a local cluster: {host!r}.",
             advice="Expected a loopback address and two ports, such as 127.0.0.1:7402:7502.",
@@ -68,7 +68,7 @@ def move(
     with command_errors(directory):
         config = NodeConfig.load(directory)
         identity = NodeIdentity.load(directory, config.raft_id)
-        file = _request(identity, directory, place)
+        file = _build_move_request(identity, directory, place)
         if layout is not None:
             approval = sign(
                 Options(profile=layout.directory), path, file.fingerprint, move=file.raft_id
@@ -97,7 +97,7 @@ def move(
     ).print(as_json=as_json)
 
 
-def _request(identity: NodeIdentity, directory: Path, place: NodeAddresses) -> JoinFile:
+def _build_move_request(identity: NodeIdentity, directory: Path, place: NodeAddresses) -> JoinFile:
     """Returns the file that asks for a move to `place`, and writes it unless it exists."""
     if (directory / NEXT_DIRECTORY).exists():
         raise JoiningError("the node is rotating its keys: move it afterwards")
@@ -149,7 +149,7 @@ def _install(
     """Installs an approved move's certificate, and updates the settings and the key backup."""
     directory, old = config.directory, config.nodes[config.raft_id]
     key = identity.member.transport_identity
-    if not is_good_certificate(file.certificate, key, identity.ca_pem):
+    if not is_valid_certificate(file.certificate, key, identity.ca_pem):
         raise JoiningError("the certificate in the file is not signed by a CA that the node trusts")
     settings = tomlkit.parse(read_text(directory / CONFIG_FILE, error_type=InvalidArgument))
     own = settings.setdefault("nodes", {}).setdefault(str(config.raft_id), {})
@@ -161,7 +161,7 @@ def _install(
         if (listen := settings.get(f"listen_{name}")) is not None:
             settings[f"listen_{name}"] = _listen_address(str(listen), before, after)
     before_ports, after_ports = (
-        ports_of({1: NodeAddresses(each.client, each.peer)})[1] for each in (old, place)
+        node_ports({1: NodeAddresses(each.client, each.peer)})[1] for each in (old, place)
     )
     for name, port in (("listen_links", "direct"), ("listen_metrics", "metrics")):
         host, _, listened = str(settings.get(name, "")).rpartition(":")
@@ -170,7 +170,7 @@ def _install(
     replace_file(identity.certificate_path, file.certificate)
     write_text(directory / CONFIG_FILE, settings.as_string())
     with suppress(OSError):  # a system service may be restricted to its own directory
-        keep(directory)
+        back_up_keys(directory)
 
 
 def _listen_address(listen: str, before: str, after: str) -> str:
@@ -184,7 +184,7 @@ def _listen_address(listen: str, before: str, after: str) -> str:
 
 def _restart(layout: ClusterLayout, raft_id: int) -> None:
     try:
-        from tallystick_cluster.membership import follow_move  # noqa: PLC0415 - of another extra
+        from tallystick_cluster.membership import sync_after_move  # noqa: PLC0415 - of another extra
     except ModuleNotFoundError as error:
         raise not_installed("A cluster on this machine", error, "cluster") from error
-    follow_move(layout, raft_id)
+    sync_after_move(layout, raft_id)

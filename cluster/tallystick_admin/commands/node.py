@@ -26,14 +26,14 @@ from tallystick_admin.commands.rekey import rekey
 from tallystick_admin.commands.renew import renew
 from tallystick_admin.commands.systemd_unit import unit
 from tallystick_cluster import pki
-from tallystick_cluster.commands.error_conversion import reason_of
+from tallystick_cluster.commands.error_conversion import error_text
 from tallystick_cluster.commands.progress import progress
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.governance.membership import Membership
 from tallystick_node.admin.audit import NodeBlocks, write_log
-from tallystick_node.admin.key_backup import try_keep
-from tallystick_node.admin.repair import Repaired, repair
+from tallystick_node.admin.key_backup import try_back_up_keys
+from tallystick_node.admin.repair import RepairResult, repair
 from tallystick_node.config import CONFIG_FILE, NodeConfig
 from tallystick_node.errors import DamagedLogError, NodeError
 from tallystick_node.peers.identity import (
@@ -98,10 +98,10 @@ def keys(
             "rekey` to replace the keys.",
         ) from error
     except (OSError, ValueError) as error:
-        raise CommandFailed(f"Failed to create the keys: {reason_of(error)}.") from error
+        raise CommandFailed(f"Failed to create the keys: {error_text(error)}.") from error
     parts = (credentials.transport_identity, ledger_key, cosigner_key)
     line = ":".join([str(raft_id), *(part.hex() for part in parts)])
-    kept, advice = try_keep(directory)
+    kept, advice = try_back_up_keys(directory)
     data = {"raft_id": raft_id, "node": line, "kept": kept and str(kept)}
     Report(data, line).print(as_json=as_json)
     if kept is None or not as_json:
@@ -130,7 +130,7 @@ def init(
     """Initialise a node from the genesis file, in the directory that holds its keys."""
     try:
         content = genesis.read_bytes()
-        places = read_places(host, _nodes_of(content)) if host else {}
+        places = read_places(host, _genesis_raft_ids(content)) if host else {}
         text = settings(raft_id, places) if raft_id in places else ""
         if text and (directory / CONFIG_FILE).exists():
             raise CommandFailed(f"{directory / CONFIG_FILE} already exists.")
@@ -138,12 +138,12 @@ def init(
         if text:
             write_text(directory / CONFIG_FILE, text, replace=False)
     except NodeError as error:
-        is_new = raft_id not in (_nodes_of(content) or [raft_id])
+        is_new = raft_id not in (_genesis_raft_ids(content) or [raft_id])
         advice = _NO_NEW_NODES if is_new else ("A node directory can be initialised only once.")
         raise CommandFailed(f"{error}.", advice=advice) from error
     except OSError as error:
-        raise CommandFailed(f"{reason_of(error)}.") from error
-    kept, advice = try_keep(directory)
+        raise CommandFailed(f"{error_text(error)}.") from error
+    kept, advice = try_back_up_keys(directory)
     if kept is None:
         typer.echo(advice, err=True)
     next_step = "run it" if text else "write its node.toml and run it"
@@ -154,7 +154,7 @@ def init(
     ).print(as_json=as_json)
 
 
-def _nodes_of(content: bytes) -> list[int]:
+def _genesis_raft_ids(content: bytes) -> list[int]:
     """Returns the Raft IDs in a genesis file, or [] if it is invalid.
 
     `initialise` reports the reason for an invalid file.
@@ -228,6 +228,6 @@ def export(
     ).print(as_json=as_json)
 
 
-async def _repair(config: NodeConfig, identity: NodeIdentity) -> Repaired:
+async def _repair(config: NodeConfig, identity: NodeIdentity) -> RepairResult:
     with progress("checking the log") as advance:
         return await repair(config, identity, advance)

@@ -34,9 +34,9 @@ from tallystick_admin.commands.addresses import (
     CLIENT_PORT,
     METRICS_HOST,
     NodeAddresses,
-    host_of,
-    port_of,
-    ports_of,
+    node_ports,
+    parse_host,
+    parse_port,
     read_place,
     settings,
 )
@@ -44,7 +44,7 @@ from tallystick_admin.commands.genesis import ORIGIN, operator_key
 from tallystick_cluster import pki
 from tallystick_cluster.commands.error_conversion import command_errors
 from tallystick_cluster.commands.options import ReferenceDaysOption, RulesOption
-from tallystick_cluster.genesis_parameters import DEFAULT_REFERENCE_DAYS, Terms
+from tallystick_cluster.genesis_parameters import DEFAULT_REFERENCE_DAYS, GenesisParameters
 from tallystick_cluster.layout import AUTHORITY_DIRECTORY, OPERATOR_KEY_FILE
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.rules import NEWEST
@@ -104,7 +104,7 @@ class _Plan:
     public: Mapping[int, str]
     requests: Mapping[int, KeyRequest]
     metrics_host: str
-    terms: Terms
+    terms: GenesisParameters
 
 
 @app.command()
@@ -134,8 +134,8 @@ def prepare(
     Writes a bundle for each host, the operator's key and profile, a certificate authority, a client
     profile and the list of ports.
     """
-    places = {number: _place("--host", each) for number, each in enumerate(hosts, 1)}
-    terms = Terms(
+    places = {number: _parse_node_address("--host", each) for number, each in enumerate(hosts, 1)}
+    terms = GenesisParameters(
         origin=origin,
         operators=tuple(map(operator_key, operators or ())),
         operator_quorum=quorum,
@@ -146,7 +146,9 @@ def prepare(
         places,
         _public_addresses(public or (), places),
         _read_requests(requests or (), len(places)),
-        _place("--metrics-host", metrics_host, f"{metrics_host}:1:1").client.rpartition(":")[0],
+        _parse_node_address(
+            "--metrics-host", metrics_host, f"{metrics_host}:1:1"
+        ).client.rpartition(":")[0],
         terms,
     )
     _check_addresses(plan)
@@ -164,10 +166,10 @@ def prepare(
             for each in list(Path(unfinished).iterdir()):
                 each.rename(directory / each.name)
         sync_directory(directory)
-    _report(directory, plan, bundles).print(as_json=as_json)
+    _build_report(directory, plan, bundles).print(as_json=as_json)
 
 
-def _place(option: str, text: str, full_form: str = "") -> NodeAddresses:
+def _parse_node_address(option: str, text: str, full_form: str = "") -> NodeAddresses:
     """Parses an option's value, or its `full_form` as HOST:CLIENT_PORT:PEER_PORT."""
     place = read_place(full_form or text)
     if place is None:
@@ -186,10 +188,10 @@ def _public_addresses(texts: Sequence[str], places: Mapping[int, NodeAddresses])
     for text in texts:
         found = _WITH_PORT.fullmatch(text)
         host, port = found.groups() if found else (text, CLIENT_PORT)
-        addresses.append(_place("--public", text, f"{host}:{port}:{port}").client)
+        addresses.append(_parse_node_address("--public", text, f"{host}:{port}:{port}").client)
     if len(addresses) == 1:
         return dict.fromkeys(places, addresses[0])
-    if len(addresses) != len(places) or len({*map(_normalized, addresses)}) != len(places):
+    if len(addresses) != len(places) or len({*map(_normalize_address, addresses)}) != len(places):
         raise InvalidArgument(
             f"Invalid --public values for {len(places)} nodes: {', '.join(addresses)}.",
             advice="Give a different address for each node, or a single one for a load balancer.",
@@ -217,14 +219,16 @@ def _read_requests(paths: Sequence[Path], node_count: int) -> dict[int, KeyReque
     return requests
 
 
-def _normalized(address: str) -> tuple[str, int]:
-    return host_of(address), port_of(address)
+def _normalize_address(address: str) -> tuple[str, int]:
+    return parse_host(address), parse_port(address)
 
 
 def _check_addresses(plan: _Plan) -> None:
     """Rejects an address that is used twice, and a name that would identify another node."""
     used = Counter(
-        _normalized(each) for place in plan.places.values() for each in (place.client, place.peer)
+        _normalize_address(each)
+        for place in plan.places.values()
+        for each in (place.client, place.peer)
     )
     (host, port), count = used.most_common(1)[0]
     if count > 1:
@@ -233,7 +237,7 @@ def _check_addresses(plan: _Plan) -> None:
             advice="Give nodes that share a host different ports: HOST:CLIENT_PORT:PEER_PORT.",
         )
     for raft_id in plan.places:
-        for name in _names(plan, raft_id):
+        for name in _certificate_names(plan, raft_id):
             if pki.names_other_node(name, raft_id):
                 raise InvalidArgument(
                     f"Node {raft_id} cannot have the host name {name}, which identifies another "
@@ -242,8 +246,12 @@ def _check_addresses(plan: _Plan) -> None:
                 )
 
 
-def _names(plan: _Plan, raft_id: int) -> list[str]:
-    return [*pki.DEFAULT_NAMES, host_of(plan.places[raft_id].client), host_of(plan.public[raft_id])]
+def _certificate_names(plan: _Plan, raft_id: int) -> list[str]:
+    return [
+        *pki.DEFAULT_NAMES,
+        parse_host(plan.places[raft_id].client),
+        parse_host(plan.public[raft_id]),
+    ]
 
 
 def _write(directory: Path, plan: _Plan) -> dict[int, Bundle]:
@@ -266,7 +274,11 @@ def _write(directory: Path, plan: _Plan) -> dict[int, Bundle]:
             GENESIS_FILE: genesis,
             CA_PATH: ca.certificate_pem,
             CERTIFICATE_PATH: pki.grant_certificate(
-                ca, raft_id, request.certificate, now_ns=now_ns, names=_names(plan, raft_id)
+                ca,
+                raft_id,
+                request.certificate,
+                now_ns=now_ns,
+                names=_certificate_names(plan, raft_id),
             ),
         }
         if raft_id not in plan.requests:
@@ -296,7 +308,7 @@ def _bundle_path(directory: Path, raft_id: int) -> Path:
 def _port_list(plan: _Plan) -> str:
     """Returns a tab-separated table of all TCP ports and who needs to reach them."""
     lines = ["node\thost\tTCP port\tpurpose\topen it to"]
-    for raft_id, ports in ports_of(plan.places).items():
+    for raft_id, ports in node_ports(plan.places).items():
         address, public = plan.places[raft_id].client, plan.public[raft_id]
         for purpose, port in asdict(ports).items():
             who = _OPEN_TO[purpose]
@@ -304,16 +316,16 @@ def _port_list(plan: _Plan) -> str:
                 who += f", forwarded from {public}"
             if purpose == "metrics":
                 who += f" (listens on {plan.metrics_host})"
-            lines.append(f"{raft_id}\t{host_of(address)}\t{port}\t{purpose}\t{who}")
+            lines.append(f"{raft_id}\t{parse_host(address)}\t{port}\t{purpose}\t{who}")
     return "\n".join(lines) + "\n"
 
 
-def _report(directory: Path, plan: _Plan, bundles: Mapping[int, Bundle]) -> Report:
-    ports, ledger_id = ports_of(plan.places), bundles[1].genesis.ledger_id.hex()
+def _build_report(directory: Path, plan: _Plan, bundles: Mapping[int, Bundle]) -> Report:
+    ports, ledger_id = node_ports(plan.places), bundles[1].genesis.ledger_id.hex()
     nodes = [
         {
             "raft_id": raft_id,
-            "host": host_of(plan.places[raft_id].client),
+            "host": parse_host(plan.places[raft_id].client),
             "bundle": str(_bundle_path(directory, raft_id)),
             "has_keys": bundle.has_keys,
             "fingerprint": bundle.fingerprint,

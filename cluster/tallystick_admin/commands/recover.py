@@ -25,21 +25,21 @@ from tallystick_cluster.node_status import all_statuses
 from tallystick_ledger.errors import SavedTextError
 from tallystick_ledger.governance.node_recovery import SignedRecovery
 from tallystick_ledger.signing.keys import SigningKey
-from tallystick_node.admin.key_backup import keep_of
+from tallystick_node.admin.key_backup import key_backup_path
 from tallystick_node.admin.node_recovery import (
-    announce,
-    ask_by_tls,
-    begin,
-    draw_up,
+    announce_recovery,
+    begin_recovery,
+    draft_statement,
     find_nodes,
-    finish,
+    finish_recovery,
+    request_over_tls,
 )
 from tallystick_node.config import NodeConfig
 from tallystick_node.errors import AlreadyInitialisedError
 from tallystick_node.peers.identity import IDENTITY_DIRECTORY
 
 if TYPE_CHECKING:
-    from tallystick_admin.node_catch_up import CaughtUp
+    from tallystick_admin.node_catch_up import CatchUpResult
 
 RECOVERY_FILE: Final = "recovery.txt"
 
@@ -85,7 +85,7 @@ def recover(
     --lost.
     """
     began_s = time.monotonic()
-    copy = kept or keep_of(directory)
+    copy = kept or key_backup_path(directory)
     if not any((each / IDENTITY_DIRECTORY).exists() for each in (directory, copy)):
         raise CommandFailed(
             f"Key backup not found in {copy}.",
@@ -95,7 +95,7 @@ def recover(
     try:
         with command_errors(directory):
             config = NodeConfig.load(directory if (directory / "node.toml").exists() else copy)
-            operator = _operator(layout, key)
+            operator = _operator_key(layout, key)
             table = _node_table(layout, profile)
             work = _recover_node(directory, copy, config, frozenset(lost or ()), operator, table)
             missing = asyncio.run(work)
@@ -167,17 +167,17 @@ async def _recover_node(
 
     `table` is the ledger's node table. If it is empty, the one in the key backup is used.
     """
-    identity = await asyncio.to_thread(begin, directory, copy, config.raft_id)
-    ask_among = partial(ask_by_tls, identity, addresses_of=config.peer_addresses)
+    identity = await asyncio.to_thread(begin_recovery, directory, copy, config.raft_id)
+    ask_among = partial(request_over_tls, identity, addresses_of=config.peer_addresses)
     read = partial(config.membership, identity.genesis)
     membership = await find_nodes(read(table or identity.nodes), config.raft_id, ask_among, read)
     members = membership.others(config.raft_id)
     others, ask = sorted(members.keys() - lost), partial(ask_among, members)
     path = directory / RECOVERY_FILE
     signed = _read(path) if path.exists() else None
-    _say(f"Asking the other nodes ({', '.join(map(str, others))}) ...")
+    _print_progress(f"Asking the other nodes ({', '.join(map(str, others))}) ...")
     former = signed.recovery if signed else None
-    recovery, quorum = await draw_up(identity, others, ask, time.time_ns(), former, lost)
+    recovery, quorum = await draft_statement(identity, others, ask, time.time_ns(), former, lost)
     if signed is None or signed.recovery != recovery:
         signed = SignedRecovery(recovery)
     if operator is not None:
@@ -185,10 +185,10 @@ async def _recover_node(
     write_text(path, signed.text)
     if len(signed.signatures) < quorum:
         return quorum - len(signed.signatures)
-    standing = await announce(signed, others, ask)
-    await asyncio.to_thread(finish, directory, identity, signed, standing)
+    standing = await announce_recovery(signed, others, ask)
+    await asyncio.to_thread(finish_recovery, directory, identity, signed, standing)
     path.unlink()
-    _say(f"The other nodes have accepted the recovery of node {config.raft_id}.")
+    _print_progress(f"The other nodes have accepted the recovery of node {config.raft_id}.")
     return 0
 
 
@@ -214,7 +214,7 @@ def _await_operators(path: Path, missing: int) -> Report:
     )
 
 
-def _operator(layout: ClusterLayout | None, key: Path | None) -> SigningKey | None:
+def _operator_key(layout: ClusterLayout | None, key: Path | None) -> SigningKey | None:
     if key is not None:
         return read_key_file(key).key
     return None if layout is None else layout.operator_key
@@ -228,7 +228,7 @@ def _read(path: Path) -> SignedRecovery:
         raise InvalidArgument(f"{path}: {error}.") from error
 
 
-def _catch_up(layout: ClusterLayout, raft_id: int) -> "CaughtUp":
+def _catch_up(layout: ClusterLayout, raft_id: int) -> "CatchUpResult":
     """Starts a local cluster's recovered node and shows its catch-up progress."""
     try:
         from tallystick_admin.node_catch_up import catch_up  # noqa: PLC0415 - of another extra
@@ -238,5 +238,5 @@ def _catch_up(layout: ClusterLayout, raft_id: int) -> "CaughtUp":
         return catch_up(layout, raft_id, advance)
 
 
-def _say(text: str) -> None:
+def _print_progress(text: str) -> None:
     typer.echo(text, err=True)

@@ -45,14 +45,14 @@ def rekey(
     layout = ClusterLayout.around(directory)
     path = directory / NEXT_DIRECTORY / JOINING_FILE
     with command_errors(directory):
-        file = _make(directory)
+        file = _stage_new_keys(directory)
         if layout is not None:
             operator = Options(profile=layout.directory)
             if sign(operator, path, file.fingerprint, rekey=file.raft_id).missing:
                 raise JoiningError(
                     "more operators must sign the key change: see `tallystick proposal list`"
                 )
-            is_running = _await(layout, file.raft_id, path)
+            is_running = _wait_for_new_keys(layout, file.raft_id, path)
             done = "has new keys" if is_running else "takes its new keys when it starts"
             Report({"raft_id": file.raft_id}, f"Node {file.raft_id} {done}.").print(as_json=as_json)
             return
@@ -65,7 +65,7 @@ def rekey(
     ).print(as_json=as_json)
 
 
-def _make(directory: Path) -> JoinFile:
+def _stage_new_keys(directory: Path) -> JoinFile:
     """Creates the node's replacement keys and the join file for their approval, or reuses those
     from an unfinished rotation.
     """
@@ -85,7 +85,7 @@ def _make(directory: Path) -> JoinFile:
     return answer
 
 
-def _await(layout: ClusterLayout, raft_id: int, path: Path) -> bool:
+def _wait_for_new_keys(layout: ClusterLayout, raft_id: int, path: Path) -> bool:
     """Waits for a node to switch to its new keys. Returns False if it is not running."""
     try:
         from tallystick_cluster.manage import (  # noqa: PLC0415 - of another extra

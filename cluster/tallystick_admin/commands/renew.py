@@ -12,15 +12,15 @@ from tallystick.cli.support.options import Options
 from tallystick.cli.support.output import CommandFailed
 from tallystick.errors import ConfigurationError, ConnectionFailed, InvalidArgument
 from tallystick.texts.text_files import write_text
-from tallystick_admin.backup_locations import storage_at
-from tallystick_admin.commands.join import ledger_of
+from tallystick_admin.backup_locations import open_storage
+from tallystick_admin.commands.join import load_ledger_info
 from tallystick_admin.saved_keys import LedgerKeys
 from tallystick_cluster import pki
 from tallystick_cluster.commands.error_conversion import command_errors
 from tallystick_cluster.errors import ClusterError
-from tallystick_node.admin.key_backup import keep_of, try_keep
+from tallystick_node.admin.key_backup import key_backup_path, try_back_up_keys
 from tallystick_node.backups.files import Backup
-from tallystick_node.peers.certificates import is_good_certificate
+from tallystick_node.peers.certificates import is_valid_certificate
 from tallystick_node.peers.identity import (
     CA_CERTIFICATE_FILE,
     CERTIFICATE_FILE,
@@ -72,8 +72,10 @@ def renew(
             except ValueError as error:
                 raise CommandFailed(f"Failed to renew {path}: {error}.") from error
             # A key backup needs no key backup of its own.
-            if node.is_dir() and ((node / INCARNATION_FILE).exists() or keep_of(node).exists()):
-                kept, advice = try_keep(node)
+            if node.is_dir() and (
+                (node / INCARNATION_FILE).exists() or key_backup_path(node).exists()
+            ):
+                kept, advice = try_back_up_keys(node)
                 if kept is None:
                     typer.echo(advice, err=True)
         renewed[str(path)] = pki.expires_on(certificate).isoformat()
@@ -92,23 +94,23 @@ def _renew(
 ) -> bytes:
     """Replaces a certificate file, and after a CA rotation also the `ca.pem` next to it."""
     old = path.read_bytes()
-    if is_good_certificate(old, pki.transport_identity(old), ca.certificate_pem):
+    if is_valid_certificate(old, pki.transport_identity(old), ca.certificate_pem):
         certificate = pki.renew_node_certificate(ca, old, now_ns=time.time_ns(), names=names)
     else:
         certificate = ledger_keys().certify(ca, old, names)
         bundle = path.with_name(CA_CERTIFICATE_FILE)
         before = bundle.read_bytes() if bundle.exists() else b""
-        write_text(bundle, ledger_keys().trusted(before + ca.certificate_pem).decode())
+        write_text(bundle, ledger_keys().trusted_cas(before + ca.certificate_pem).decode())
     write_text(path, certificate.decode())
     return certificate
 
 
 def _ledger_keys(options: Options, backup: str | None) -> LedgerKeys:
     if backup is not None:
-        return LedgerKeys.from_backup(Backup(storage_at(backup)))
+        return LedgerKeys.from_backup(Backup(open_storage(backup)))
     try:
         with options.session() as opened:
-            _, _, membership = ledger_of(options, opened)
+            _, _, membership = load_ledger_info(options, opened)
             file = opened.client.proofs.members()
             return LedgerKeys(file, opened.client.node_history, membership)
     except (ClusterError, ConfigurationError, ConnectionFailed) as error:

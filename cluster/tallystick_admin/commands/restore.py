@@ -27,11 +27,11 @@ from tallystick.keys.keyfile import Signer, read_key_file
 from tallystick.profile import find_key, load_profile
 from tallystick.texts.escaping import for_terminal
 from tallystick.texts.members_files import read_given
-from tallystick_admin.backup_locations import members_in, storage_at
-from tallystick_admin.commands.audit import read_signed, roots_of
-from tallystick_admin.commands.backup import facts_of
+from tallystick_admin.backup_locations import open_storage, read_members
+from tallystick_admin.commands.audit import read_signed, signed_roots
+from tallystick_admin.commands.backup import describe_backup
 from tallystick_admin.saved_keys import LedgerKeys
-from tallystick_cluster.commands.error_conversion import reason_of
+from tallystick_cluster.commands.error_conversion import error_text
 from tallystick_cluster.commands.progress import progress
 from tallystick_cluster.layout import ClusterLayout
 from tallystick_ledger.errors import LedgerError
@@ -43,12 +43,12 @@ from tallystick_ledger.ids import NO_ID, PrincipalId, PublicKey
 from tallystick_ledger.proofs.checkpoints import origin_of
 from tallystick_ledger.proofs.signed_notes import Note
 from tallystick_ledger.signing.keys import SigningKey
-from tallystick_node.admin.audit import Audited, FileBlocks, audit
-from tallystick_node.admin.key_backup import keep_of, put_back
+from tallystick_node.admin.audit import AuditResult, FileBlocks, audit
+from tallystick_node.admin.key_backup import key_backup_path, restore_missing_files
 from tallystick_node.backups.files import Backup
-from tallystick_node.backups.final_backup import add_all, sign_for_all
-from tallystick_node.backups.missing_records import Signed, missing, split_discarded
-from tallystick_node.backups.restore import check_directory, make_node
+from tallystick_node.backups.final_backup import append_newest_log, retire_nodes_and_sign
+from tallystick_node.backups.missing_records import SignedTreeHead, find_missing, split_discarded
+from tallystick_node.backups.restore import check_directory, restore_node
 from tallystick_node.config import CONFIG_FILE, NodeConfig
 from tallystick_node.errors import NodeError
 from tallystick_node.peers.identity import IDENTITY_DIRECTORY
@@ -131,61 +131,61 @@ def restore(
     invalid, or if a key backup given with --keep would not restore its node.
     """
     try:
-        found, now_ns = Backup(storage_at(directory)), time.time_ns()
+        found, now_ns = Backup(open_storage(directory)), time.time_ns()
         by_id = {NodeConfig.load(each).raft_id: each for each in ended or ()}
-        ends = add_all(found, by_id, threads=processor_count()) if by_id else {}
+        ends = append_newest_log(found, by_id, threads=processor_count()) if by_id else {}
         trusted = found.genesis if genesis is None else read_genesis(genesis)
-        notes = _standing(found, now_ns)
+        notes = _valid_decisions(found, now_ns)
         if nodes and not (by_id or decide):
             _require_current(found, notes, now_ns)
-        before = [each for each in _texts(notes) if each.size < found.contents.tree.size]
-        _, history = read_given(members, trusted) if members else members_in(found, trusted)
+        before = [each for each in _parse_decisions(notes) if each.size < found.contents.tree.size]
+        _, history = read_given(members, trusted) if members else read_members(found, trusted)
         shown, _ = split_discarded(read_signed(signed or (), history), before)
         audited = _check(found, trusted, shown)
-        lost = missing(found.contents.tree.size, shown)
-        data, facts = _survey(found, lost)
+        lost = find_missing(found.contents.tree.size, shown)
+        data, facts = _describe_data_loss(found, lost)
         facts.append(("saved keys", _check_keys(found, kept or ())))
         if by_id:
-            notes = _decide(
-                found, lambda text: sign_for_all(text, found, by_id, ends), lost, now_ns
+            notes = _sign_decision(
+                found, lambda text: retire_nodes_and_sign(text, found, by_id, ends), lost, now_ns
             )
         elif decide:
-            sign = _operator(found, audited.operators, options)
-            _confirm(found, lost, facts, is_sure=yes, as_json=options.as_json)
-            notes = _decide(found, sign, lost, now_ns)
-        summary = _state(found, notes, audited)
+            sign = _operator_signer(found, audited.operators, options)
+            _confirm_data_loss(found, lost, facts, is_sure=yes, as_json=options.as_json)
+            notes = _sign_decision(found, sign, lost, now_ns)
+        summary = _describe_state(found, notes, audited)
         if nodes:
             _require_signed(found, notes[-1], audited)
-            _make(found, notes, nodes)
+            _rebuild_nodes(found, notes, nodes)
             summary = (
                 f"Restored {counted(len(nodes), 'node')}. Start them once all nodes are restored."
             )
             data["warnings"] = warnings = _problems(found, nodes)
             summary += f" But first: {' '.join(warnings)}" if warnings else ""
     except (NodeError, LedgerError, OSError) as error:
-        raise CommandFailed(f"{directory}: {reason_of(error)}.") from error
+        raise CommandFailed(f"{directory}: {error_text(error)}.") from error
     options.report(data, summary, facts)
 
 
-def _texts(notes: Sequence[Note]) -> list[Restoration]:
+def _parse_decisions(notes: Sequence[Note]) -> list[Restoration]:
     return [Restoration.parse(note.text) for note in notes]
 
 
-def _check(found: Backup, genesis: Genesis, shown: Sequence[Signed]) -> Audited:
+def _check(found: Backup, genesis: Genesis, shown: Sequence[SignedTreeHead]) -> AuditResult:
     """Audits the backup against its own checkpoint and the given signed files.
 
     Raises:
         NodeError: The backup is corrupt or violates the rules.
     """
     size = found.contents.tree.size
-    endorsed = found.signed(genesis)
+    endorsed = found.signed_checkpoint(genesis)
     if endorsed is None:
         raise InvalidArgument("This backup is empty.")
-    roots = roots_of([each for each in shown if each.size <= size])
+    roots = signed_roots([each for each in shown if each.size <= size])
     roots = {size: endorsed.checkpoint.root} | roots
     total = sum(part.size_bytes for part in found.contents.parts)
     with progress("reading the backup") as advance, found.log() as joined:
-        found.read_back()
+        found.verify_checksums()
         return audit(
             genesis,
             FileBlocks(joined),
@@ -225,13 +225,13 @@ def _check_keys(found: Backup, paths: Sequence[Path]) -> str:
     return f"valid for {counted(len(raft_ids), 'node')}: {', '.join(map(str, raft_ids))}"
 
 
-def _survey(
-    found: Backup, lost: Sequence[Signed]
+def _describe_data_loss(
+    found: Backup, lost: Sequence[SignedTreeHead]
 ) -> tuple[dict[str, object], list[tuple[str, str]]]:
     """Describes the backup, and the records that signed receipts or checkpoints prove are missing
     from it.
     """
-    data, facts = facts_of(found)
+    data, facts = describe_backup(found)
     size, last = found.contents.tree.size, found.contents.next_sequence - 1
     data["missing"] = [
         {"file": each.name, "envelopes": each.size - size, "sequence": each.sequence}
@@ -248,16 +248,16 @@ def _survey(
     return data, facts
 
 
-def _state(found: Backup, notes: Sequence[Note], audited: Audited) -> str:
+def _describe_state(found: Backup, notes: Sequence[Note], audited: AuditResult) -> str:
     last = found.contents.next_sequence - 1
     if not notes or not _is_here(found, notes[-1]):
         return f"The backup is complete up to record {last:,}. Nothing was restored."
-    if awaited := _awaited(found, notes[-1], audited):
+    if awaited := _describe_missing_signatures(found, notes[-1], audited):
         return f"{awaited}: `tallystick restore {found.storage} --decide`."
     return f"Restore approved: the ledger continues after record {last:,}."
 
 
-def _awaited(found: Backup, note: Note, audited: Audited) -> str:
+def _describe_missing_signatures(found: Backup, note: Note, audited: AuditResult) -> str:
     """Describes the signatures that a restore decision still needs, or returns ""."""
     decision, membership = (
         restoration.check(note, found.genesis),
@@ -279,7 +279,7 @@ def _is_open(found: Backup, note: Note, now_ns: int) -> bool:
     return _is_here(found, note) and now_ns - decided_ns <= VALID_NS
 
 
-def _standing(found: Backup, now_ns: int) -> tuple[Note, ...]:
+def _valid_decisions(found: Backup, now_ns: int) -> tuple[Note, ...]:
     """Returns the backup's restore decisions, omitting the last one if it is both outdated and not
     fully signed.
     """
@@ -292,9 +292,9 @@ def _standing(found: Backup, now_ns: int) -> tuple[Note, ...]:
     return notes[:-1] if is_dead else notes
 
 
-def _confirm(
+def _confirm_data_loss(
     found: Backup,
-    lost: Sequence[Signed],
+    lost: Sequence[SignedTreeHead],
     facts: Sequence[tuple[str, str]],
     *,
     is_sure: bool,
@@ -322,11 +322,11 @@ def _confirm(
     typer.confirm(f"Discard everything after record {last:,}{known}?", abort=True, err=True)
 
 
-def _decide(
-    found: Backup, sign: Callable[[str], Note], lost: Sequence[Signed], now_ns: int
+def _sign_decision(
+    found: Backup, sign: Callable[[str], Note], lost: Sequence[SignedTreeHead], now_ns: int
 ) -> tuple[Note, ...]:
     """Signs the pending restore decision, or a new one, and saves it in the backup."""
-    notes = _standing(found, now_ns)
+    notes = _valid_decisions(found, now_ns)
     if notes and _is_open(found, notes[-1], now_ns):
         *before, pending = notes
     else:
@@ -345,7 +345,7 @@ def _decide(
     return decided
 
 
-def _operator(
+def _operator_signer(
     found: Backup, operators: frozenset[PublicKey], options: Options
 ) -> Callable[[str], Note]:
     """Checks the operator's key and returns a function that signs restore decisions.
@@ -429,23 +429,23 @@ def _require_current(found: Backup, notes: Sequence[Note], now_ns: int) -> None:
         )
 
 
-def _require_signed(found: Backup, note: Note, audited: Audited) -> None:
+def _require_signed(found: Backup, note: Note, audited: AuditResult) -> None:
     """Raises `InvalidArgument` unless enough current operators have signed a restore decision."""
-    if awaited := _awaited(found, note, audited):
+    if awaited := _describe_missing_signatures(found, note, audited):
         raise InvalidArgument(
             f"{awaited}. Signatures by revoked keys do not count.",
             advice="Send the backup's RESTORED file to the next operator.",
         )
 
 
-def _make(found: Backup, notes: Sequence[Note], directories: Sequence[Path]) -> None:
+def _rebuild_nodes(found: Backup, notes: Sequence[Note], directories: Sequence[Path]) -> None:
     """Rebuilds each node directory from the backup.
 
     All directories are checked first, so that none is written if one is unusable.
     """
     for directory in directories:
-        if (copy := keep_of(directory)).is_dir():
-            put_back(copy, directory)
+        if (copy := key_backup_path(directory)).is_dir():
+            restore_missing_files(copy, directory)
     raft_ids = [NodeConfig.load(directory).raft_id for directory in directories]
     for directory, raft_id in zip(directories, raft_ids, strict=True):
         check_directory(directory, found, raft_id)
@@ -458,13 +458,13 @@ def _make(found: Backup, notes: Sequence[Note], directories: Sequence[Path]) -> 
             advance(written, total)
 
         for directory, raft_id in zip(directories, raft_ids, strict=True):
-            make_node(directory, found, raft_id, notes, on_written)
+            restore_node(directory, found, raft_id, notes, on_written)
     layout = ClusterLayout.around(directories[0])
     if layout is not None and layout.ledger_id == found.genesis.ledger_id:
         try:
             from tallystick_cluster.membership import (  # noqa: PLC0415 - of another extra
-                follow_restore,
+                sync_after_restore,
             )
         except ModuleNotFoundError as error:
             raise not_installed("A cluster on this machine", error, "cluster") from error
-        follow_restore(layout, found)
+        sync_after_restore(layout, found)

@@ -59,11 +59,13 @@ def unit(
         raise CommandFailed(
             "Cannot determine the user name of the directory's owner.", advice="Give --user."
         ) from error
-    place = _quoted(directory.resolve())
+    place = _quote_path(directory.resolve())
     text = _UNIT.format(
         raft_id=config.raft_id,
         user=owner,
-        command=f"{_quoted(Path(sys.executable))} -m tallystick_node {place}".replace("$", "$$"),
+        command=f"{_quote_path(Path(sys.executable))} -m tallystick_node {place}".replace(
+            "$", "$$"
+        ),
         directory=place,
         refused=f"{ExitCode.USAGE:d} {ExitCode.REFUSED:d}",
         stop_s=STOP_S,
@@ -72,7 +74,7 @@ def unit(
     typer.echo(text, nl=False)
 
 
-def _quoted(path: Path) -> str:
+def _quote_path(path: Path) -> str:
     """Quotes a path for a unit file. See systemd.syntax(7) and systemd.unit(5)."""
     text = str(path).replace("\\", "\\\\").replace('"', '\\"').replace("%", "%%")
     return f'"{text}"'

@@ -52,7 +52,7 @@ _GIVING_BACK: Final = frozenset({Cause.REFUND, Cause.DISPUTE, Cause.REPRICE})
 
 
 @dataclass(slots=True)
-class Held:
+class FundingHold:
     """A hold that funds a cross-ledger payment, and its state at the end of the log.
 
     `sequence` and `timestamp_ns` are the RESERVE's, and `agent_account` is the relayer's. Amounts
@@ -76,12 +76,12 @@ class Held:
     reason: int = 0
 
 
-class Opened(NamedTuple):
+class OpenedAccount(NamedTuple):
     owner: PrincipalId
     unit: UnitId
 
 
-class Filed(NamedTuple):
+class StoredTransfer(NamedTuple):
     """An encoded transfer that has a reference, as stored in the audit's temporary file."""
 
     sequence: int
@@ -106,8 +106,8 @@ class Extract:
         """Creates an empty extract that spools transfers to an empty temporary `file`."""
         self.ledger_id = ledger_id
         self.last_sequence = 0
-        self.holds: dict[HoldId, Held] = {}
-        self.accounts: dict[AccountId, Opened] = {}
+        self.holds: dict[HoldId, FundingHold] = {}
+        self.accounts: dict[AccountId, OpenedAccount] = {}
         self.units: dict[UnitId, tuple[str, int]] = {}
         self.refunded: Counter[int] = Counter()
         self._file = file
@@ -127,11 +127,11 @@ class Extract:
                         envelope, principal, index, first + place, applied.timestamp_ns + place
                     )
                 place += 1
-            self._effects(envelope, effects[: effect_count * EFFECT_BYTES])
+            self._apply_effects(envelope, effects[: effect_count * EFFECT_BYTES])
             effects = effects[effect_count * EFFECT_BYTES :]
         self.last_sequence = first + place - 1
 
-    def transfers(self) -> Iterator[Filed]:
+    def transfers(self) -> Iterator[StoredTransfer]:
         """Yields the transfers that have a reference, in log order.
 
         Call this only after the last block was added.
@@ -139,7 +139,7 @@ class Extract:
         self._file.seek(0)
         while head := self._file.read(_FILED.size):
             sequence, timestamp_ns, size = _FILED.unpack(head)
-            yield Filed(sequence, timestamp_ns, self._file.read(size))
+            yield StoredTransfer(sequence, timestamp_ns, self._file.read(size))
 
     def _record(
         self, envelope: Envelope, signer: PrincipalId, index: int, sequence: int, at_ns: int
@@ -154,27 +154,27 @@ class Extract:
         if kind == Kind.TRANSFER and any(data[_REFERENCE]):
             self._file.write(_FILED.pack(sequence, at_ns, len(data)) + data)
         elif kind == Kind.RESERVE and not cont_count and any(data[_DESTINATION]):
-            self._reserved(HoldId(new_id()), Reserve.decode(data), sequence, at_ns)
+            self._add_hold(HoldId(new_id()), Reserve.decode(data), sequence, at_ns)
         elif kind in (Kind.CAPTURE, Kind.RELEASE) and hold in self.holds:
             ending = Capture.decode(data) if kind == Kind.CAPTURE else Release.decode(data)
-            _end(self.holds[hold], ending, sequence)
+            _close_hold(self.holds[hold], ending, sequence)
         elif kind == Kind.ACCOUNT:
             account = Account.decode(data)
             if account.operation is AccountOperation.OPEN:
-                self.accounts[AccountId(new_id())] = Opened(signer, account.unit)
+                self.accounts[AccountId(new_id())] = OpenedAccount(signer, account.unit)
         elif kind == Kind.UNIT:
             unit, unit_id = Unit.decode(data), UnitId(new_id())
             self.units[unit_id] = unit.symbol, unit.exponent
-            self.accounts[issuance_account(unit_id)] = Opened(unit.issuer, unit_id)
+            self.accounts[issuance_account(unit_id)] = OpenedAccount(unit.issuer, unit_id)
 
-    def _reserved(self, hold: HoldId, record: Reserve, sequence: int, at_ns: int) -> None:
+    def _add_hold(self, hold: HoldId, record: Reserve, sequence: int, at_ns: int) -> None:
         if record.destination is not None:
             terms = record.maximum, record.expires_at_ns, record.destination
-            self.holds[hold] = Held(
+            self.holds[hold] = FundingHold(
                 hold, sequence, at_ns, record.payer_account, record.payee_account, *terms
             )
 
-    def _effects(self, envelope: Envelope, effects: memoryview) -> None:
+    def _apply_effects(self, envelope: Envelope, effects: memoryview) -> None:
         for cause, index, amount, origin in _EFFECT.iter_unpack(effects):
             if cause == Cause.EXPIRY and origin in self.holds and not self.holds[origin].charged:
                 self.holds[origin].status = HoldStatus.EXPIRED
@@ -185,7 +185,7 @@ class Extract:
                     self.refunded[cited] += int.from_bytes(amount, "little")
 
 
-def _end(held: Held, record: Capture | Release, sequence: int) -> None:
+def _close_hold(held: FundingHold, record: Capture | Release, sequence: int) -> None:
     """Updates a hold's state for a capture or release.
 
     The first such record determines the outcome: a hold that was partly captured without a delivery

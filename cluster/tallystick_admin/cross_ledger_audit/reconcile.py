@@ -26,7 +26,7 @@ from dataclasses import dataclass, field
 from enum import Enum
 from typing import Final
 
-from tallystick_admin.cross_ledger_audit.extract import Extract, Filed, Held
+from tallystick_admin.cross_ledger_audit.extract import Extract, FundingHold, StoredTransfer
 from tallystick_ledger.ids import AccountId, HoldId, LedgerId, PrincipalId, UnitId
 from tallystick_ledger.proofs.cross_ledger import misfit
 from tallystick_ledger.records import Transfer
@@ -85,7 +85,7 @@ class Payment:
     each in that ledger's minor units.
     """
 
-    held: Held
+    held: FundingHold
     verdict: Verdict
     fault: Fault | None
     paid: tuple[Paid, ...]
@@ -159,12 +159,12 @@ class Direction:
     by_others: Sequence[Paid]
     units: Mapping[UnitId, tuple[str, int]]
 
-    def having(self, verdict: Verdict) -> list[Payment]:
+    def with_verdict(self, verdict: Verdict) -> list[Payment]:
         return [each for each in self.payments if each.verdict is verdict]
 
     @property
     def faults(self) -> list[Payment]:
-        return self.having(Verdict.FAULT)
+        return self.with_verdict(Verdict.FAULT)
 
     @property
     def refunds_due(self) -> list[Payment]:
@@ -175,10 +175,10 @@ class Direction:
         """The number of payments and transfers that cannot be audited because one ledger's log ends
         too early.
         """
-        return len(self.having(Verdict.NOT_JUDGED)) + len(self.without_hold)
+        return len(self.with_verdict(Verdict.NOT_JUDGED)) + len(self.without_hold)
 
 
-def judge(here: Extract, there: Extract) -> Direction:
+def reconcile_direction(here: Extract, there: Extract) -> Direction:
     comparison = _Comparison(here, there)
     payments = [comparison.payment(held) for held in comparison.holds.values()]
     agents: dict[AccountId, RelayerAccount] = {}
@@ -222,15 +222,15 @@ class _Comparison:
         # For each relayer there: its newest transfer that a capture here cites.
         self._newest_cited: Counter[PrincipalId] = Counter()
         for held in self.holds.values():
-            cited = self._cited(held)
+            cited = self._cited_transfer(held)
             if cited is not None and not cited.misfit:
-                self._owners[self._agent(held)].add(cited.owner)
-                self._newest_hold[self._agent(held)] = held.sequence
+                self._owners[self._relayer(held)].add(cited.owner)
+                self._newest_hold[self._relayer(held)] = held.sequence
                 newest = max(cited.sequence, self._newest_cited[cited.owner])
                 self._newest_cited[cited.owner] = newest
 
-    def payment(self, held: Held) -> Payment:
-        cited, owners = self._cited(held), self._owners[self._agent(held)]
+    def payment(self, held: FundingHold) -> Payment:
+        cited, owners = self._cited_transfer(held), self._owners[self._relayer(held)]
         paid = tuple(
             each
             for each in self._candidates.get(held.hold, ())
@@ -264,15 +264,17 @@ class _Comparison:
     def by_others(self) -> Iterator[Paid]:
         """Yields transfers that match a hold but whose sender is not a known relayer."""
         for hold, candidates in self._candidates.items():
-            owners = self._owners[self._agent(self.holds[hold])]
+            owners = self._owners[self._relayer(self.holds[hold])]
             for each in candidates:
                 if not (each.misfit or each.is_mark or each.owner in owners):
                     yield each
 
-    def _verdict(self, held: Held, cited: Paid | None, paid: Sequence[Paid]) -> Verdict | Fault:
+    def _verdict(
+        self, held: FundingHold, cited: Paid | None, paid: Sequence[Paid]
+    ) -> Verdict | Fault:
         if held.status is HoldStatus.CAPTURED:
             if held.delivered > self._there.last_sequence and not paid:
-                is_passed = self._newest_hold.get(self._agent(held), 0) > held.ended_at
+                is_passed = self._newest_hold.get(self._relayer(held), 0) > held.ended_at
                 return Fault.NOT_DELIVERED if is_passed else Verdict.NOT_JUDGED
             if cited is None or cited.misfit:
                 return Fault.NOT_DELIVERED
@@ -287,14 +289,14 @@ class _Comparison:
             HoldStatus.EXPIRED: Fault.PAID_AND_EXPIRED,
         }[held.status]
 
-    def _agent(self, held: Held) -> PrincipalId:
+    def _relayer(self, held: FundingHold) -> PrincipalId:
         return self._here.accounts[held.agent_account].owner
 
-    def _cited(self, held: Held) -> Paid | None:
+    def _cited_transfer(self, held: FundingHold) -> Paid | None:
         candidates = self._candidates.get(held.hold, ())
         return next((each for each in candidates if each.sequence == held.delivered), None)
 
-    def _paid(self, filed: Filed, transfer: Transfer) -> Paid:
+    def _paid(self, filed: StoredTransfer, transfer: Transfer) -> Paid:
         owner, unit = self._there.accounts[transfer.debit_account]
         is_mark = self._there.accounts[transfer.credit_account].owner == owner
         held = self.holds.get(filed.hold)

@@ -23,7 +23,7 @@ from tallystick_cluster.commands.error_conversion import command_errors
 from tallystick_cluster.commands.options import ReferenceDaysOption, RulesOption
 from tallystick_cluster.commands.progress import progress
 from tallystick_cluster.errors import NodeStateError
-from tallystick_cluster.genesis_parameters import DAY_NS, DEFAULT_REFERENCE_DAYS, Terms
+from tallystick_cluster.genesis_parameters import DAY_NS, DEFAULT_REFERENCE_DAYS, GenesisParameters
 from tallystick_cluster.layout import CLUSTER_FILE, ClusterLayout, create_cluster
 from tallystick_cluster.membership import add_node, remove_node, replace_node
 from tallystick_cluster.node_status import STATUS_TIMEOUT_S
@@ -32,7 +32,12 @@ from tallystick_cluster.rolling_restart import CATCH_UP_TIMEOUT_S, restart_nodes
 from tallystick_ledger.errors import LedgerError
 from tallystick_ledger.genesis import Genesis
 from tallystick_ledger.rules import NEWEST
-from tallystick_node.admin.key_backup import KEEP_DIRECTORY, advice, keep, keep_of
+from tallystick_node.admin.key_backup import (
+    KEEP_DIRECTORY,
+    back_up_keys,
+    backup_advice,
+    key_backup_path,
+)
 
 app = typer.Typer(no_args_is_help=True, help="Start and stop a local cluster.")
 
@@ -93,12 +98,12 @@ def up(
                 layout = ClusterLayout.open(where)
         else:
             days = reference_days or DEFAULT_REFERENCE_DAYS
-            terms = Terms(rules_version=rules or NEWEST, reference_days=days)
+            terms = GenesisParameters(rules_version=rules or NEWEST, reference_days=days)
             layout = make_cluster(where, nodes or _NODES, terms)
         directories = [layout.node_directory(node.raft_id) for node in layout.nodes]
-        kept = [keep(each) for each in directories if not keep_of(each).exists()]
+        kept = [back_up_keys(each) for each in directories if not key_backup_path(each).exists()]
         leader = manage.start_all(layout, timeout_s)
-    report = _status(layout, with_digest=False)
+    report = _status_report(layout, with_digest=False)
     count = len(layout.nodes)
     running = f"{count} nodes are running" if count > 1 else "1 node is running"
     is_new = all(node.get("next_sequence") == 1 for node in report.data["nodes"])
@@ -110,7 +115,7 @@ def up(
         table=report.table,
     ).print(as_json=as_json)
     if kept and not as_json:
-        typer.echo(advice(where / KEEP_DIRECTORY))
+        typer.echo(backup_advice(where / KEEP_DIRECTORY))
     if not as_json:
         typer.echo(f"\n{_next_steps(where, is_new=is_new)}")
 
@@ -142,7 +147,7 @@ def _next_steps(where: Path, *, is_new: bool) -> str:
     return "\n".join([title, "", *(f"  {line}" for line in lines)])
 
 
-def make_cluster(directory: Path, nodes: int, terms: Terms) -> ClusterLayout:
+def make_cluster(directory: Path, nodes: int, terms: GenesisParameters) -> ClusterLayout:
     """Creates a local cluster and an operator profile, without starting any node.
 
     Raises:
@@ -172,16 +177,16 @@ def status(
 
     Exits with code 0 even if no node is running.
     """
-    _status(_layout(directory), with_digest=digest).print(as_json=as_json)
+    _status_report(_load_layout(directory), with_digest=digest).print(as_json=as_json)
 
 
 @app.command()
 def down(directory: _Directory = None, as_json: _Json = False) -> None:
     """Stop all nodes of the local cluster. Their data is kept."""
-    layout = _layout(directory)
+    layout = _load_layout(directory)
     with command_errors():
         stopped = manage.stop_nodes(layout)
-    Report({"stopped": stopped}, f"Stopped {_names(stopped)}.").print(as_json=as_json)
+    Report({"stopped": stopped}, f"Stopped {_format_node_ids(stopped)}.").print(as_json=as_json)
 
 
 @app.command()
@@ -203,7 +208,7 @@ def restart(
 
     The leader restarts last. If a node fails to come back, the remaining nodes are not restarted.
     """
-    layout = _layout(directory)
+    layout = _load_layout(directory)
     with command_errors():
         if rolling:
             restarted = restart_nodes(layout, timeout_s)
@@ -213,7 +218,7 @@ def restart(
         leader = manage.start_all(layout, timeout_s)
     Report(
         {"restarted": restarted, "leader": leader},
-        f"Restarted {_names(restarted)}; node {leader} leads.",
+        f"Restarted {_format_node_ids(restarted)}; node {leader} leads.",
     ).print(as_json=as_json)
 
 
@@ -221,7 +226,7 @@ def restart(
 def kill(node: _Node, directory: _Directory = None, as_json: _Json = False) -> None:
     """Kill a node of the local cluster with SIGKILL, to simulate a crash."""
     with command_errors():
-        pid = manage.kill_node(_layout(directory), node)
+        pid = manage.kill_node(_load_layout(directory), node)
     Report({"killed": node, "pid": pid}, f"Killed node {node} (process {pid}).").print(
         as_json=as_json
     )
@@ -231,7 +236,7 @@ def kill(node: _Node, directory: _Directory = None, as_json: _Json = False) -> N
 def start(node: _Node, directory: _Directory = None, as_json: _Json = False) -> None:
     """Start a stopped node of the local cluster."""
     with command_errors():
-        layout = _layout(directory)
+        layout = _load_layout(directory)
         process = manage.start_node(layout, node)
         answers = manage.wait_answer(layout, node)
     said = (
@@ -243,7 +248,7 @@ def start(node: _Node, directory: _Directory = None, as_json: _Json = False) -> 
 @app.command()
 def add(directory: _Directory = None, as_json: _Json = False) -> None:
     """Add a node to the running local cluster and wait until it can vote."""
-    layout = _layout(directory)
+    layout = _load_layout(directory)
     with command_errors(), progress("copying the log") as on_copied:
         larger = add_node(layout, on_copied)
     raft_id = larger.nodes[-1].raft_id
@@ -259,7 +264,7 @@ def remove(node: _Node, directory: _Directory = None, as_json: _Json = False) ->
 
     The node's directory is not deleted.
     """
-    layout = _layout(directory)
+    layout = _load_layout(directory)
     with command_errors():
         smaller = remove_node(layout, node)
     Report(
@@ -275,7 +280,7 @@ def replace(node: _Node, directory: _Directory = None, as_json: _Json = False) -
 
     The old node need not be running. It is removed once the new node can vote.
     """
-    layout, began_s = _layout(directory), time.monotonic()
+    layout, began_s = _load_layout(directory), time.monotonic()
     with command_errors():
         if node not in [each.raft_id for each in layout.nodes]:
             raise NodeStateError(f"node {node} not found in {layout.directory}")
@@ -288,12 +293,12 @@ def replace(node: _Node, directory: _Directory = None, as_json: _Json = False) -
     ).print(as_json=as_json)
 
 
-def _layout(directory: Path | None) -> ClusterLayout:
+def _load_layout(directory: Path | None) -> ClusterLayout:
     with command_errors():
         return ClusterLayout.open(manage.cluster_directory(directory))
 
 
-def _status(layout: ClusterLayout, *, with_digest: bool) -> Report:
+def _status_report(layout: ClusterLayout, *, with_digest: bool) -> Report:
     timeout_s = manage.DIGEST_TIMEOUT_S if with_digest else STATUS_TIMEOUT_S
     states = manage.node_states(layout, with_digest=with_digest, timeout_s=timeout_s)
     nodes: list[dict[str, Any]] = []
@@ -331,7 +336,7 @@ def _status(layout: ClusterLayout, *, with_digest: bool) -> Report:
     return Report(data, summary, table=Table(columns, rows))
 
 
-def _names(raft_ids: list[int]) -> str:
+def _format_node_ids(raft_ids: list[int]) -> str:
     if not raft_ids:
         return "nothing: no node was running"
     return f"node{'s' if len(raft_ids) > 1 else ''} {', '.join(map(str, raft_ids))}"

@@ -11,13 +11,13 @@ import typer
 
 from tallystick.cli.support.output import CommandFailed
 from tallystick.errors import ConfigurationError, InvalidArgument
-from tallystick.texts.settings_files import checked
+from tallystick.texts.settings_files import validate_settings
 from tallystick_cluster import manage
-from tallystick_cluster.commands.error_conversion import reason_of
+from tallystick_cluster.commands.error_conversion import error_text
 from tallystick_cluster.dev import console, demo_gateway, sample_clock
 from tallystick_cluster.dev import directory as place
 from tallystick_cluster.errors import ClusterError
-from tallystick_cluster.interrupts import ended_by_signals
+from tallystick_cluster.interrupts import interrupt_on_signals
 from tallystick_cluster.layout import HOST, free_addresses
 from tallystick_cluster.port_reassignment import is_taken
 from tallystick_gateway import Route
@@ -134,15 +134,15 @@ def dev(
 
     Creates one node, sellers, a customer with 100 USD, an OpenAI-compatible gateway, and a console.
     """
-    servers = _servers(upstream, secret, provider or [], has_model=bool(model or prices))
+    servers = _parse_servers(upstream, secret, provider or [], has_model=bool(model or prices))
     has_second = not (upstream or provider or prices)
     where = manage.cluster_directory(directory)
     had_samples = place.DevMarket(where).has_sample_traffic
     given = {"time_zone": time_zone} if time_zone else {}
     if sample_traffic or had_samples:
         given["notice"] = sample_clock.NOTICE
-    pages = checked(Console, given, "The options")
-    sold, first = _models(model, prices, with_samples=has_second and bool(pages.notice))
+    pages = validate_settings(Console, given, "The options")
+    sold, first = _load_model_prices(model, prices, with_samples=has_second and bool(pages.notice))
     others = [demo_gateway.SECOND_PROVIDER] if has_second else [*servers.providers]
     demo_gateway.ignore_database_variables()
 
@@ -150,29 +150,31 @@ def dev(
         home, links, code = console.create_logins(there, settings, [*others, place.SHOP][0])
         facts = {"base_url": url, "api_key": there.api_key, "model": first}
         facts |= {"dir": str(where.resolve()), "console_url": home, "redemption_code": code}
-        words = _words(facts, links, sold[first], directory, others, has_second=has_second)
+        words = _startup_message(
+            facts, links, sold[first], directory, others, has_second=has_second
+        )
         typer.echo(json.dumps({**facts, "login_links": links}) if as_json else words)
 
     if not as_json:
         typer.echo(f"Starting a ledger in {where} …", err=True)
     try:
-        with suppress(KeyboardInterrupt), ended_by_signals(), ExitStack() as stack:
+        with suppress(KeyboardInterrupt), interrupt_on_signals(), ExitStack() as stack:
             if sample_traffic and not had_samples:
                 sample_clock.write_sample_traffic(where)
-            there = stack.enter_context(place.running(where))
+            there = stack.enter_context(place.running_ledger(where))
             listen = f"{HOST}:{port}"
             listen = listen if port and not is_taken(listen) else free_addresses(1)[0]
-            settings, demo = demo_gateway.settings_of(
+            settings, demo = demo_gateway.set_up_gateway(
                 there, servers, sold, listen, has_second=has_second
             )
             settings = console.with_options(settings, pages, there)
             asyncio.run(demo_gateway.serve(settings, demo, ready))
     except (ClusterError, OSError) as error:
         advice = "" if isinstance(error, OSError) else f"See node.log in {where / 'node-1'}."
-        raise CommandFailed(f"{reason_of(error)}.", advice=advice) from error
+        raise CommandFailed(f"{error_text(error)}.", advice=advice) from error
 
 
-def _models(
+def _load_model_prices(
     model: str, prices: Path | None, *, with_samples: bool
 ) -> tuple[dict[str, dict[str, str]], str]:
     """Returns the prices of the models to sell, and the model for the examples."""
@@ -186,7 +188,7 @@ def _models(
     return sold, first
 
 
-def _servers(
+def _parse_servers(
     upstream: str, secret: str, providers: list[str], *, has_model: bool
 ) -> demo_gateway.Servers:
     """Validates the options that name model servers."""
@@ -220,7 +222,7 @@ def _servers(
 
 def _checked_url(url: str, option: str) -> str:
     try:
-        return checked(Route, {"upstream": url, "max_output": 0}, option).upstream
+        return validate_settings(Route, {"upstream": url, "max_output": 0}, option).upstream
     except ConfigurationError:
         raise InvalidArgument(  # without the value, which can contain a password
             f"Invalid URL for {option}. Expected an address such as http://127.0.0.1:8000/v1, "
@@ -228,7 +230,7 @@ def _checked_url(url: str, option: str) -> str:
         ) from None
 
 
-def _words(
+def _startup_message(
     facts: dict[str, str],
     links: dict[str, str],
     prices: dict[str, str],

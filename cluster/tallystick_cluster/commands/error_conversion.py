@@ -21,10 +21,10 @@ def command_errors(path: Path | None = None) -> Iterator[None]:
         where = f"{path}: " if path and isinstance(error, JoiningError) else ""
         in_log = isinstance(error, NodeFailedError | NotReadyError)
         advice = "See node.log in the nodes' directories." if in_log else ""
-        raise CommandFailed(f"{where}{reason_of(error, path)}.", advice=advice) from error
+        raise CommandFailed(f"{where}{error_text(error, path)}.", advice=advice) from error
 
 
-def reason_of(error: Exception, path: Path | None = None) -> str:
+def error_text(error: Exception, path: Path | None = None) -> str:
     """Returns an error's message, showing an `OSError` as "file: reason".
 
     `path` is used if the error names no file.

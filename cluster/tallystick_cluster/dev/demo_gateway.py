@@ -15,7 +15,7 @@ from typing import Final
 
 from tallystick import Client
 from tallystick.texts.address_book import AccountEntry, load_book
-from tallystick.texts.settings_files import checked
+from tallystick.texts.settings_files import validate_settings
 from tallystick_cluster.dev import console
 from tallystick_cluster.dev.directory import CUSTOMER, SHOP, UNIT, DevMarket
 from tallystick_cluster.interrupts import ENDING
@@ -62,7 +62,7 @@ def ignore_database_variables() -> None:
         os.environ.pop(variable, None)
 
 
-def settings_of(
+def set_up_gateway(
     place: DevMarket, servers: Servers, prices: Prices, listen: str, *, has_second: bool = False
 ) -> tuple[Settings, str]:
     """Sets up the gateway and its providers. Returns its settings, and the demo model's address if
@@ -104,7 +104,9 @@ def settings_of(
             account, owner = f"{CUSTOMER}.{UNIT}", place.owner(CUSTOMER)
             before = len(ApiKeys(place.gateway).all())  # keys left by an interrupted start
             name = f"{CUSTOMER}-{before + 1}" if before else CUSTOMER
-            place.note(api_key=issue_api_key(client, place.gateway, name, account, owner=owner))
+            place.save_state(
+                api_key=issue_api_key(client, place.gateway, name, account, owner=owner)
+            )
         with closing(Database(place.gateway)) as database:
             _set_providers(place, client, Members(database), joining)
     return settings.model_copy(update={"x402": True}), demo
@@ -117,7 +119,7 @@ def _routes(url: str, prices: Prices, **settings: object) -> dict[str, Route]:
     for model, priced in prices.items():
         max_output = _MAX_OUTPUT if "output" in priced else 0  # else an embedding model
         terms = {"max_output": max_output, "prices": dict(priced)}
-        routes[model] = checked(Route, settings | terms, "The options")
+        routes[model] = validate_settings(Route, settings | terms, "The options")
     return routes
 
 
@@ -148,7 +150,7 @@ def _set_providers(
                 owner=owner,
                 shares_price_key=True,
             )
-            place.note(provider_accounts=[*place.provider_accounts, file.account])
+            place.save_state(provider_accounts=[*place.provider_accounts, file.account])
             book = load_book(place.directory)
             book.accounts[f"{name}.hub"] = AccountEntry(file.account_id, UNIT)
             book.save()

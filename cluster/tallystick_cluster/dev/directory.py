@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from tallystick import Client, KeyFile, Signer, SigningKey, read_key_file, write_key_file
-from tallystick.cli.commands.marketplace import carry_out
+from tallystick.cli.commands.marketplace import apply_plan
 from tallystick.cli.support.options import session
 from tallystick.environment import MACHINE
 from tallystick.errors import ConfigurationError, InvalidArgument
@@ -73,20 +73,20 @@ class DevMarket:
     @property
     def api_key(self) -> str:
         """The customer's API key for the gateway, or "" if none has been issued yet."""
-        return str(self._notes()["api_key"])
+        return str(self._load_state()["api_key"])
 
     @property
     def provider_accounts(self) -> list[str]:
         """The accounts of the providers that `tallystick dev` has added to the gateway."""
-        return list(self._notes().get("provider_accounts", ()))
+        return list(self._load_state().get("provider_accounts", ()))
 
     @property
     def has_sample_traffic(self) -> bool:
-        return bool(self._notes().get("has_sample_traffic"))
+        return bool(self._load_state().get("has_sample_traffic"))
 
-    def note(self, **values: object) -> None:
+    def save_state(self, **values: object) -> None:
         """Saves values in `dev.json` for later starts."""
-        text = json.dumps(self._notes() | values) + "\n"
+        text = json.dumps(self._load_state() | values) + "\n"
         write_text(self.directory / _NOTES, text, mode=0o600)
 
     def register_providers(self, names: tuple[str, ...]) -> None:
@@ -106,15 +106,15 @@ class DevMarket:
                 )
         if names:
             with session(self.directory, sends=True) as opened:
-                carry_out(opened, Plan({}, {}, names, (), {}), plan)
+                apply_plan(opened, Plan({}, {}, names, (), {}), plan)
 
-    def _notes(self) -> dict[str, Any]:
+    def _load_state(self) -> dict[str, Any]:
         path = self.directory / _NOTES
         return dict(read_json(path)) if path.exists() else {}
 
 
 @contextmanager
-def running(directory: Path) -> Iterator[DevMarket]:
+def running_ledger(directory: Path) -> Iterator[DevMarket]:
     """Starts the development ledger, creating it if needed, and stops it on exit.
 
     Raises:
@@ -128,12 +128,12 @@ def running(directory: Path) -> Iterator[DevMarket]:
             advice="Choose another directory with --dir.",
         )
     directory.mkdir(parents=True, exist_ok=True)
-    with _alone(directory):
+    with _lock_directory(directory):
         layout = _layout(place)
         try:
             manage.start_all(layout)
             with session(directory, sends=True) as opened:
-                carry_out(opened, _PLAN, directory / PLAN_FILE)
+                apply_plan(opened, _PLAN, directory / PLAN_FILE)
             yield place
         finally:
             # reopen the layout: nodes may have been added
@@ -150,14 +150,14 @@ def _layout(place: DevMarket) -> ClusterLayout:
             f"The ledger in {directory} is incomplete: its setup was interrupted.",
             advice="Delete the directory and try again.",
         )
-    place.note(api_key="")
+    place.save_state(api_key="")
     layout = create_cluster(directory, node_count=1, now_ns=time.time_ns())
     write_profile(directory / FILE_NAME, endpoints=tuple(layout.endpoints), key="keys/operator.key")
     return layout
 
 
 @contextmanager
-def _alone(directory: Path) -> Iterator[None]:
+def _lock_directory(directory: Path) -> Iterator[None]:
     """Locks the directory, failing if another `tallystick dev` is using it.
 
     A second instance would otherwise stop the first one's nodes on exit.

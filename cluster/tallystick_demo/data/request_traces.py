@@ -78,7 +78,7 @@ def load_arrivals(trace: Trace, count: int) -> tuple[Arrival, ...]:
     packed = files(__package__).joinpath(trace.value).read_bytes()
     rows = csv.reader(io.StringIO(gzip.decompress(packed).decode("ascii"), newline=""))
     next(rows)
-    read = _azure if trace is Trace.AZURE else _mooncake
+    read = _parse_azure if trace is Trace.AZURE else _parse_mooncake
     arrivals: list[Arrival] = []
     try:
         for arrival in islice(read(rows), count):
@@ -93,7 +93,7 @@ def load_arrivals(trace: Trace, count: int) -> tuple[Arrival, ...]:
     return tuple(arrivals)
 
 
-def _azure(rows: Iterator[list[str]]) -> Iterator[Arrival]:
+def _parse_azure(rows: Iterator[list[str]]) -> Iterator[Arrival]:
     first_ms = None
     for number, (stamp, context, generated) in enumerate(rows, start=1):
         day, _, clock = stamp.partition(" ")
@@ -106,7 +106,7 @@ def _azure(rows: Iterator[list[str]]) -> Iterator[Arrival]:
         yield Arrival(Trace.AZURE, number, at_ms - first_ms, int(context), 0, int(generated))
 
 
-def _mooncake(rows: Iterator[list[str]]) -> Iterator[Arrival]:
+def _parse_mooncake(rows: Iterator[list[str]]) -> Iterator[Arrival]:
     for number, row in enumerate(rows, start=1):
         at_ms, length, cached, output = map(int, row)
         yield Arrival(Trace.MOONCAKE, number, at_ms, length - cached, cached, output)

@@ -17,13 +17,13 @@ from tallystick import Signer, errors
 from tallystick.resources.limits import LimitOf
 from tallystick.texts.zone_tables import make
 from tallystick_demo.check_results import Check, check
-from tallystick_demo.economy.metered_payments import Metered
+from tallystick_demo.economy.metered_payments import MeteredPayments
 from tallystick_demo.economy.participants import Registrar
-from tallystick_demo.economy.rate_cards import dearest_nano
-from tallystick_demo.economy.request_plan import Job, Way
-from tallystick_demo.economy.scenario_base import Act, Stage
+from tallystick_demo.economy.rate_cards import max_price_nano
+from tallystick_demo.economy.request_plan import Job, PaymentMethod
+from tallystick_demo.economy.scenario_base import Scenario, ScenarioContext
 from tallystick_demo.economy.simulated_day import NS_PER_S
-from tallystick_demo.economy.statements import Closing
+from tallystick_demo.economy.statements import ClosingStatements
 from tallystick_ledger.records import LimitTarget, LimitWindow, Scope
 
 # Index of the agents' company in the list of consumers.
@@ -38,7 +38,7 @@ _TABLE: Final = timedelta(days=400)
 
 
 @dataclass(slots=True)
-class Agents(Act):
+class Agents(Scenario):
     """Runs a company's AI agents, whose delegated keys share one daily spending limit. Amounts are
     in nano-USD.
 
@@ -46,7 +46,7 @@ class Agents(Act):
     has the result codes of requests sent after the lead key was killed.
     """
 
-    metered: Metered = field(default_factory=Metered)
+    metered: MeteredPayments = field(default_factory=MeteredPayments)
     limit: int = 0
     zone: str = ""
     day_ends_ns: int = 0
@@ -54,7 +54,7 @@ class Agents(Act):
     _lead: Signer | None = None
     _agents: tuple[Signer, ...] = ()
 
-    async def prepare(self, stage: Stage) -> None:
+    async def prepare(self, stage: ScenarioContext) -> None:
         owner = stage.cast.consumers[COMPANY].owner
         registrar = Registrar(stage.client, stage.entropy)
         self._lead = await registrar.worker(owner, f"{owner.name}-lead", Scope.SPEND)
@@ -66,7 +66,7 @@ class Agents(Act):
         self._agents = tuple(agents)
         self.metered.signers[COMPANY] = self._agents
         await self._publish_zone(stage)
-        needed = sum(_dearest(stage, job) for job in self._jobs(stage))
+        needed = sum(_max_price(stage, job) for job in self._jobs(stage))
         self.limit = max(1, needed * LIMIT_PERCENT // 100)
         await stage.client.limits.set(
             LimitOf.key(self._lead.public_key),
@@ -77,7 +77,7 @@ class Agents(Act):
             signer=owner,
         )
 
-    async def _publish_zone(self, stage: Stage) -> None:
+    async def _publish_zone(self, stage: ScenarioContext) -> None:
         """Publishes a time zone in which midnight does not fall during the demo."""
         now = datetime.fromtimestamp(time.time_ns() // NS_PER_S, UTC)
         ends = {name: _midnight_after(now, name) for name in ZONES}
@@ -86,7 +86,7 @@ class Agents(Act):
         since = now.replace(hour=0, minute=0, second=0) - timedelta(days=1)
         await stage.client.zones.publish(self.zone, 1, make(self.zone, since, since + _TABLE))
 
-    async def evening(self, stage: Stage) -> None:
+    async def finish_day(self, stage: ScenarioContext) -> None:
         """Revokes the parent of all the agents' keys, then attempts one more payment with each
         agent's key.
         """
@@ -100,7 +100,7 @@ class Agents(Act):
             except errors.KeyRefused as refused:
                 self.refused_after.append(refused.code)
 
-    def checks(self, stage: Stage, closing: Closing) -> Iterator[Check]:
+    def checks(self, stage: ScenarioContext, closing: ClosingStatements) -> Iterator[Check]:
         del closing
         refused = self.metered.refused
         spent = sum(
@@ -118,7 +118,7 @@ class Agents(Act):
                 problems.append(f"request {job.number} hit a different limit")
             if error.resets_at_ns is None or abs(error.resets_at_ns - self.day_ends_ns) > NS_PER_S:
                 problems.append(f"request {job.number} reported the wrong reset time")
-            if _dearest(stage, job) <= self.limit - spent:
+            if _max_price(stage, job) <= self.limit - spent:
                 problems.append(
                     f"request {job.number} was rejected although it was within the limit"
                 )
@@ -140,12 +140,12 @@ class Agents(Act):
             else ["the agents can still spend"],
         )
 
-    def _jobs(self, stage: Stage) -> list[Job]:
-        return [job for job in stage.plan.paid_by(Way.METER) if job.consumer == COMPANY]
+    def _jobs(self, stage: ScenarioContext) -> list[Job]:
+        return [job for job in stage.plan.paid_by(PaymentMethod.METER) if job.consumer == COMPANY]
 
 
-def _dearest(stage: Stage, job: Job) -> int:
-    return dearest_nano(stage.books, job.offer, job.usage)
+def _max_price(stage: ScenarioContext, job: Job) -> int:
+    return max_price_nano(stage.books, job.offer, job.usage)
 
 
 def _midnight_after(now: datetime, zone: str) -> datetime:

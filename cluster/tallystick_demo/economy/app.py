@@ -30,8 +30,8 @@ def economy(
 ) -> None:
     """Simulate a day of LLM billing on three nodes and audit every charge to the nano-USD."""
     screen = Screen(to_stderr=as_json)
-    with place.playing("tallystick demo economy", keep, screen) as directory:
+    with place.demo_directory("tallystick demo economy", keep, screen) as directory:
         options = Options(directory, requests, in_flight, seed, keep is not None, seconds)
         figures = run_economy(options, screen)
     show_figures(screen, figures)
-    place.end(figures.as_json(), ok=figures.ok, as_json=as_json)
+    place.report_and_exit(figures.as_json(), ok=figures.ok, as_json=as_json)

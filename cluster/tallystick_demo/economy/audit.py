@@ -18,11 +18,11 @@ from typing import Final
 from tallystick.prices import Served
 from tallystick.statements.posting import Side
 from tallystick_demo.check_results import Check, check
-from tallystick_demo.economy.rate_cards import Version
-from tallystick_demo.economy.request_plan import Job, Way
-from tallystick_demo.economy.scenario_base import Stage
+from tallystick_demo.economy.rate_cards import CardVersion
+from tallystick_demo.economy.request_plan import Job, PaymentMethod
+from tallystick_demo.economy.scenario_base import ScenarioContext
 from tallystick_demo.economy.simulated_day import NS_PER_MS
-from tallystick_demo.economy.statements import Closing
+from tallystick_demo.economy.statements import ClosingStatements
 from tallystick_ledger.ids import AccountId, CardId
 from tallystick_ledger.records import Kind
 from tallystick_ledger.results import Cause
@@ -34,7 +34,7 @@ _HALF: Final = Fraction(1, 2)
 
 
 @dataclass(frozen=True, slots=True)
-class Charged:
+class MatchedCharge:
     """A simulated request's charge in the ledger, and its unrounded catalog price, both in
     nano-USD.
 
@@ -45,7 +45,7 @@ class Charged:
     amount: int
     should_be: Fraction
     at_ns: int
-    version: Version
+    version: CardVersion
 
     @property
     def is_right(self) -> bool:
@@ -67,7 +67,7 @@ class Found:
 
 @dataclass(frozen=True, slots=True)
 class MatchedCharges:
-    charged: tuple[Charged, ...]
+    charged: tuple[MatchedCharge, ...]
     problems: tuple[str, ...]
 
 
@@ -82,7 +82,7 @@ def rounded(amount: Fraction) -> int:
     return (amount + _HALF).__floor__()
 
 
-def book_price(stage: Stage, job: Job, version: Version, at_ns: int) -> Fraction:
+def catalog_price(stage: ScenarioContext, job: Job, version: CardVersion, at_ns: int) -> Fraction:
     """Returns a simulated request's unrounded price in nano-USD, according to the price catalog.
 
     Uses the catalog's original time windows. `at_ns` is the wall-clock time at which prices were
@@ -93,7 +93,7 @@ def book_price(stage: Stage, job: Job, version: Version, at_ns: int) -> Fraction
     return stage.books.card(version.prices, version.date_ns).price(job.usage, served).exact
 
 
-def read_holds(stage: Stage, closing: Closing) -> MatchedCharges:
+def read_holds(stage: ScenarioContext, closing: ClosingStatements) -> MatchedCharges:
     """Matches the ledger's holds and captures to the simulated requests that were paid with a
     hold.
     """
@@ -109,10 +109,12 @@ def read_holds(stage: Stage, closing: Closing) -> MatchedCharges:
                 problems.append(f"request {posting.reference} was reserved twice")
             found[posting.reference] = Found(payee, card, amount, posting.timestamp_ns)
     problems += [f"unexpected capture of hold {origin.hex()}" for origin in captures]
-    return _ledgered(stage, stage.plan.paid_by(Way.HOLD), found, problems)
+    return _match_charges(stage, stage.plan.paid_by(PaymentMethod.HOLD), found, problems)
 
 
-def read_metered(stage: Stage, closing: Closing, without: Collection[int]) -> MatchedCharges:
+def read_metered(
+    stage: ScenarioContext, closing: ClosingStatements, without: Collection[int]
+) -> MatchedCharges:
     """Matches the ledger's metered payments to simulated requests, skipping the request numbers in
     `without`.
     """
@@ -127,12 +129,12 @@ def read_metered(stage: Stage, closing: Closing, without: Collection[int]) -> Ma
             found[posting.reference] = Found(
                 party.money, posting.card, posting.amount, posting.timestamp_ns
             )
-    jobs = [job for job in stage.plan.paid_by(Way.METER) if job.number not in without]
-    return _ledgered(stage, jobs, found, problems)
+    jobs = [job for job in stage.plan.paid_by(PaymentMethod.METER) if job.number not in without]
+    return _match_charges(stage, jobs, found, problems)
 
 
-def _ledgered(
-    stage: Stage, jobs: Sequence[Job], found: dict[int, Found], problems: list[str]
+def _match_charges(
+    stage: ScenarioContext, jobs: Sequence[Job], found: dict[int, Found], problems: list[str]
 ) -> MatchedCharges:
     """Matches charges to simulated requests by reference, and reports missing or extra charges."""
     versions = stage.tariffs.by_id
@@ -148,13 +150,15 @@ def _ledgered(
                 f"request {job.number} was billed by the wrong provider or without a rate card"
             )
             continue
-        should_be = book_price(stage, job, version, one.at_ns)
-        charged.append(Charged(job, one.amount, should_be, one.at_ns, version))
+        should_be = catalog_price(stage, job, version, one.at_ns)
+        charged.append(MatchedCharge(job, one.amount, should_be, one.at_ns, version))
     problems += [f"unexpected charge for unplanned request {number}" for number in found]
     return MatchedCharges(tuple(charged), tuple(problems))
 
 
-def _captures(stage: Stage, closing: Closing) -> dict[bytes, tuple[AccountId, bytes, int]]:
+def _captures(
+    stage: ScenarioContext, closing: ClosingStatements
+) -> dict[bytes, tuple[AccountId, bytes, int]]:
     """Returns the payee, rate card and total captured amount of each hold."""
     amounts: dict[bytes, int] = defaultdict(int)
     whose: dict[bytes, tuple[AccountId, bytes]] = {}
@@ -166,7 +170,7 @@ def _captures(stage: Stage, closing: Closing) -> dict[bytes, tuple[AccountId, by
     return {origin: (*whose[origin], amount) for origin, amount in amounts.items()}
 
 
-def check_prices(stage: Stage, charged: Sequence[Charged]) -> Iterator[Check]:
+def check_prices(stage: ScenarioContext, charged: Sequence[MatchedCharge]) -> Iterator[Check]:
     """Checks each charge's amount, rate card version and peak or off-peak pricing."""
     wrong = [each for each in charged if not each.is_right]
     total = sum(each.amount for each in charged)
@@ -185,7 +189,7 @@ def check_prices(stage: Stage, charged: Sequence[Charged]) -> Iterator[Check]:
     yield _check_hours(stage, charged)
 
 
-def _check_cards(stage: Stage, charged: Sequence[Charged]) -> Check:
+def _check_cards(stage: ScenarioContext, charged: Sequence[MatchedCharge]) -> Check:
     problems = []
     counts: dict[CardId, int] = defaultdict(int)
     for each in charged:
@@ -219,7 +223,7 @@ def _check_cards(stage: Stage, charged: Sequence[Charged]) -> Check:
     return check("cards", text, problems, count=len(changed))
 
 
-def _check_hours(stage: Stage, charged: Sequence[Charged]) -> Check:
+def _check_hours(stage: ScenarioContext, charged: Sequence[MatchedCharge]) -> Check:
     off_ns = stage.tariffs.times.off_peak_ns
     of_hours = [each for each in charged if each.job.offer.has_hours]
     low = [each for each in of_hours if each.at_ns >= off_ns]
@@ -234,10 +238,10 @@ def _check_hours(stage: Stage, charged: Sequence[Charged]) -> Check:
 
 
 def charges_by_offer(
-    charged: Sequence[Charged],
-) -> Mapping[tuple[str, str], list[Charged]]:
+    charged: Sequence[MatchedCharge],
+) -> Mapping[tuple[str, str], list[MatchedCharge]]:
     """Groups charges by provider and model."""
-    found: dict[tuple[str, str], list[Charged]] = defaultdict(list)
+    found: dict[tuple[str, str], list[MatchedCharge]] = defaultdict(list)
     for each in charged:
         found[each.job.offer.provider, each.job.offer.model].append(each)
     return found

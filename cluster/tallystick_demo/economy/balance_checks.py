@@ -5,12 +5,12 @@ from collections.abc import Iterator
 
 from tallystick.statements.posting import Posting
 from tallystick_demo.check_results import Check, check
-from tallystick_demo.economy.scenario_base import Stage
-from tallystick_demo.economy.statements import Closing
+from tallystick_demo.economy.scenario_base import ScenarioContext
+from tallystick_demo.economy.statements import ClosingStatements
 from tallystick_ledger.ids import AccountId
 
 
-def check_books(stage: Stage, closing: Closing) -> Iterator[Check]:
+def check_books(stage: ScenarioContext, closing: ClosingStatements) -> Iterator[Check]:
     """Checks the statements, the balances, leftover holds and each unit's total."""
     names = closing.names
     yield check(
@@ -42,7 +42,7 @@ def check_books(stage: Stage, closing: Closing) -> Iterator[Check]:
     yield from _check_units(stage, closing)
 
 
-def _check_units(stage: Stage, closing: Closing) -> Iterator[Check]:
+def _check_units(stage: ScenarioContext, closing: ClosingStatements) -> Iterator[Check]:
     by_unit: dict[bytes, dict[AccountId, int]] = defaultdict(dict)
     for account, each in closing.statements.items():
         by_unit[each.unit][account] = each.closing.balance

@@ -18,17 +18,17 @@ from tallystick.prices import Served
 from tallystick.statements.posting import Side
 from tallystick_cluster.errors import DemoError
 from tallystick_demo.check_results import Check, check
-from tallystick_demo.economy.hold_payments import Billed, Requests
+from tallystick_demo.economy.hold_payments import CapturedJob, HoldPayments
 from tallystick_demo.economy.model_prices import PRICES_AT_NS
 from tallystick_demo.economy.participants import Party
-from tallystick_demo.economy.scenario_base import Act, Stage
-from tallystick_demo.economy.statements import Closing
+from tallystick_demo.economy.scenario_base import Scenario, ScenarioContext
+from tallystick_demo.economy.statements import ClosingStatements
 from tallystick_ledger.records import CorrectionReason
 from tallystick_ledger.results import Cause
 
 
 @dataclass(frozen=True, slots=True)
-class Given:
+class RefundedAmount:
     """An amount in nano-USD returned to a payer through a refund or a dispute."""
 
     cause: Cause
@@ -37,7 +37,7 @@ class Given:
 
 
 @dataclass(slots=True)
-class Corrections(Act):
+class Corrections(Scenario):
     """After the simulated day, refunds one of the charges made by the `requests` scenario and
     disputes two others.
 
@@ -45,12 +45,12 @@ class Corrections(Act):
     result codes of corrections that the ledger rejected.
     """
 
-    requests: Requests = field(default_factory=Requests)
-    given: list[Given] = field(default_factory=list)
+    requests: HoldPayments = field(default_factory=HoldPayments)
+    given: list[RefundedAmount] = field(default_factory=list)
     rejected: list[int] = field(default_factory=list)
     refused: list[str] = field(default_factory=list)
 
-    async def evening(self, stage: Stage) -> None:
+    async def finish_day(self, stage: ScenarioContext) -> None:
         """Refunds one charge, settles one dispute for half the disputed amount, and rejects another
         dispute.
         """
@@ -58,30 +58,30 @@ class Corrections(Act):
         await self._dispute(stage, "claude-sonnet-5", share=2)
         await self._dispute(stage, "deepseek-chat", share=0)
 
-    async def _refund(self, stage: Stage) -> None:
-        billed = max(self._of_model("gpt-5.6-terra"), key=lambda each: each.amount)
+    async def _refund(self, stage: ScenarioContext) -> None:
+        billed = max(self._charges_for_model("gpt-5.6-terra"), key=lambda each: each.amount)
         payer, payee = self._parties(stage, billed)
         await stage.client.payments.refund(
             billed.sequence, billed.amount, CorrectionReason.SERVICE, signer=payee.owner
         )
-        self.given.append(Given(Cause.REFUND, payer, billed.amount))
+        self.given.append(RefundedAmount(Cause.REFUND, payer, billed.amount))
         try:
             await stage.client.payments.refund(billed.sequence, 1, signer=payee.owner)
         except errors.CorrectionExceeds as refused:
             self.refused.append(refused.code)
 
-    async def _dispute(self, stage: Stage, model: str, *, share: int) -> None:
+    async def _dispute(self, stage: ScenarioContext, model: str, *, share: int) -> None:
         """Disputes the amount by which a charge exceeds the price in a different price catalog.
 
         The provider returns 1/`share` of that amount, or nothing if `share` is 0.
         """
-        other = stage.books.other_card(self._of_model(model)[0].job.offer.provider)
+        other = stage.books.other_card(self._charges_for_model(model)[0].job.offer.provider)
 
-        def saved(billed: Billed) -> int:
+        def saved(billed: CapturedJob) -> int:
             charge = other.price(billed.job.usage, Served(model, PRICES_AT_NS))
             return billed.amount - charge.amount_nano
 
-        billed = max(self._of_model(model), key=saved)
+        billed = max(self._charges_for_model(model), key=saved)
         payer, payee = self._parties(stage, billed)
         asked = saved(billed)
         if asked <= 0:
@@ -94,21 +94,21 @@ class Corrections(Act):
         )
         await stage.client.disputes.answer(billed.sequence, given, signer=payee.owner)
         if given:
-            self.given.append(Given(Cause.DISPUTE, payer, given))
+            self.given.append(RefundedAmount(Cause.DISPUTE, payer, given))
         else:
             self.rejected.append(asked)
 
-    def _of_model(self, model: str) -> list[Billed]:
+    def _charges_for_model(self, model: str) -> list[CapturedJob]:
         found = [each for each in self.requests.billed if each.job.offer.model == model]
         if not found:
             raise DemoError(f"no requests for {model}; increase --requests")
         return found
 
-    def _parties(self, stage: Stage, billed: Billed) -> tuple[Party, Party]:
+    def _parties(self, stage: ScenarioContext, billed: CapturedJob) -> tuple[Party, Party]:
         job = billed.job
         return stage.cast.consumers[job.consumer], stage.cast.providers[job.offer.provider]
 
-    def checks(self, stage: Stage, closing: Closing) -> Iterator[Check]:
+    def checks(self, stage: ScenarioContext, closing: ClosingStatements) -> Iterator[Check]:
         problems = []
         for cause in (Cause.REFUND, Cause.DISPUTE):
             for party in stage.cast.consumers:

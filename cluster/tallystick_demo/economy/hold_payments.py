@@ -25,10 +25,10 @@ from tallystick_demo.check_results import Check, check
 from tallystick_demo.economy import audit
 from tallystick_demo.economy.job_scheduler import run_paced
 from tallystick_demo.economy.participants import Party
-from tallystick_demo.economy.rate_cards import Version
-from tallystick_demo.economy.request_plan import Job, Way
-from tallystick_demo.economy.scenario_base import Act, Stage
-from tallystick_demo.economy.statements import Closing
+from tallystick_demo.economy.rate_cards import CardVersion
+from tallystick_demo.economy.request_plan import Job, PaymentMethod
+from tallystick_demo.economy.scenario_base import Scenario, ScenarioContext
+from tallystick_demo.economy.statements import ClosingStatements
 from tallystick_ledger.ids import SequenceNumber, TimestampNs
 
 # Long enough that no hold expires while its request is in flight.
@@ -39,7 +39,7 @@ WAIT_S: Final = 0.1
 
 
 @dataclass(frozen=True, slots=True)
-class Billed:
+class CapturedJob:
     """A job's captured amount in nano-USD and the sequence number of the capture."""
 
     job: Job
@@ -48,7 +48,7 @@ class Billed:
 
 
 @dataclass(slots=True)
-class Requests(Act):
+class HoldPayments(Scenario):
     """Pays for jobs with holds that are sized from recent captures.
 
     Attributes:
@@ -60,7 +60,7 @@ class Requests(Act):
         held: The charges that the auditor found.
     """
 
-    billed: list[Billed] = field(default_factory=list)
+    billed: list[CapturedJob] = field(default_factory=list)
     extended: int = 0
     tried_again: Counter[str] = field(default_factory=Counter)
     lag_s: float = 0.0
@@ -68,9 +68,9 @@ class Requests(Act):
     held: audit.MatchedCharges = audit.NOTHING_READ
     _past: PastCaptures = field(default_factory=PastCaptures)
 
-    async def day(self, stage: Stage) -> None:
+    async def day(self, stage: ScenarioContext) -> None:
         """Places and captures a hold for each job at the job's scheduled time."""
-        jobs = stage.plan.paid_by(Way.HOLD)
+        jobs = stage.plan.paid_by(PaymentMethod.HOLD)
         started_s = time.monotonic()
         with stage.screen.progress(len(jobs)) as advance:
 
@@ -81,7 +81,7 @@ class Requests(Act):
             self.lag_s = await run_paced(stage, jobs, settle)
         self.elapsed_s = time.monotonic() - started_s
 
-    async def _settle(self, stage: Stage, job: Job) -> None:
+    async def _settle(self, stage: ScenarioContext, job: Job) -> None:
         payee = stage.cast.providers[job.offer.provider]
         hold, version = await self._reserve(stage, job, payee)
         at_ns = hold.receipt.timestamp_ns
@@ -98,15 +98,17 @@ class Requests(Act):
             signer=payee.biller,
         )
         self._past.add(payee.money, job.offer.model, amount)
-        self.billed.append(Billed(job, amount, receipt.sequence))
+        self.billed.append(CapturedJob(job, amount, receipt.sequence))
 
-    async def _reserve(self, stage: Stage, job: Job, payee: Party) -> tuple[Hold, Version]:
+    async def _reserve(
+        self, stage: ScenarioContext, job: Job, payee: Party
+    ) -> tuple[Hold, CardVersion]:
         """Places a hold. Retries if other holds tie up the funds or the rate card is changing."""
         payer = stage.cast.consumers[job.consumer]
         spender = payer.workers[job.number % len(payer.workers)]
         for _ in range(ATTEMPTS):
             now_ns = time.time_ns()
-            version = stage.tariffs.in_force(job.offer.provider, now_ns)
+            version = stage.tariffs.effective_card(job.offer.provider, now_ns)
             try:
                 hold = await stage.client.holds.reserve(
                     payer.money,
@@ -128,7 +130,7 @@ class Requests(Act):
             f"failed to reserve funds for request {job.number} after {ATTEMPTS} attempts"
         )
 
-    def checks(self, stage: Stage, closing: Closing) -> Iterator[Check]:
+    def checks(self, stage: ScenarioContext, closing: ClosingStatements) -> Iterator[Check]:
         """Checks that each job was charged exactly once."""
         self.held = audit.read_holds(stage, closing)
         yield check(

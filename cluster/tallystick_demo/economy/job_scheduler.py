@@ -5,12 +5,12 @@ import time
 from collections.abc import Awaitable, Callable, Sequence
 
 from tallystick_demo.economy.request_plan import Job
-from tallystick_demo.economy.scenario_base import Stage
+from tallystick_demo.economy.scenario_base import ScenarioContext
 from tallystick_demo.economy.simulated_day import NS_PER_S
 
 
 async def run_paced(
-    stage: Stage, jobs: Sequence[Job], settle: Callable[[Job], Awaitable[None]]
+    stage: ScenarioContext, jobs: Sequence[Job], settle: Callable[[Job], Awaitable[None]]
 ) -> float:
     """Settles each job on schedule and returns the largest start delay in seconds.
 

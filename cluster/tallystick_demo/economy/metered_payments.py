@@ -23,10 +23,10 @@ from tallystick_demo.check_results import Check, check
 from tallystick_demo.economy import audit
 from tallystick_demo.economy.hold_payments import ATTEMPTS, WAIT_S
 from tallystick_demo.economy.job_scheduler import run_paced
-from tallystick_demo.economy.rate_cards import dearest_nano
-from tallystick_demo.economy.request_plan import Job, Way
-from tallystick_demo.economy.scenario_base import Act, Stage
-from tallystick_demo.economy.statements import Closing
+from tallystick_demo.economy.rate_cards import max_price_nano
+from tallystick_demo.economy.request_plan import Job, PaymentMethod
+from tallystick_demo.economy.scenario_base import Scenario, ScenarioContext
+from tallystick_demo.economy.statements import ClosingStatements
 from tallystick_ledger.ids import NO_ID, MandateId, TimestampNs
 
 # Index of the gateway in the list of consumers.
@@ -36,7 +36,7 @@ NO_MANDATE: Final = MandateId(NO_ID)
 
 
 @dataclass(slots=True)
-class Metered(Act):
+class MeteredPayments(Scenario):
     """Pays for each metered request of the demo with a single METER record, without a hold.
 
     Attributes:
@@ -54,15 +54,15 @@ class Metered(Act):
     metered: audit.MatchedCharges = audit.NOTHING_READ
     _mandate: MandateId = NO_MANDATE
 
-    async def prepare(self, stage: Stage) -> None:
+    async def prepare(self, stage: ScenarioContext) -> None:
         """Creates a mandate for charging the demo's gateway, capped at the total cost of the
         gateway's metered requests.
         """
-        jobs = _mandated(stage)
+        jobs = _mandate_jobs(stage)
         if not jobs:
             raise DemoError("the gateway has no metered requests; increase --requests")
         gateway = stage.cast.consumers[GATEWAY]
-        costs = [dearest_nano(stage.books, job.offer, job.usage) for job in jobs]
+        costs = [max_price_nano(stage.books, job.offer, job.usage) for job in jobs]
         self.cap = sum(costs)
         made = await stage.client.mandates.give(
             gateway.money,
@@ -74,13 +74,13 @@ class Metered(Act):
         )
         self._mandate = made.id
 
-    async def day(self, stage: Stage) -> None:
+    async def day(self, stage: ScenarioContext) -> None:
         async def settle(job: Job) -> None:
             await self._settle(stage, job)
 
-        await run_paced(stage, stage.plan.paid_by(Way.METER), settle)
+        await run_paced(stage, stage.plan.paid_by(PaymentMethod.METER), settle)
 
-    async def _settle(self, stage: Stage, job: Job) -> None:
+    async def _settle(self, stage: ScenarioContext, job: Job) -> None:
         for _ in range(ATTEMPTS):
             try:
                 if job.consumer == GATEWAY:
@@ -98,7 +98,7 @@ class Metered(Act):
                 return
         raise DemoError(f"failed to meter request {job.number} after {ATTEMPTS} attempts")
 
-    async def _claim(self, stage: Stage, job: Job, *, is_again: bool = False) -> None:
+    async def _claim(self, stage: ScenarioContext, job: Job, *, is_again: bool = False) -> None:
         """Charges the demo's gateway for a request, with a record that the provider signs under the
         gateway's mandate.
         """
@@ -107,7 +107,7 @@ class Metered(Act):
 
     async def pay(
         self,
-        stage: Stage,
+        stage: ScenarioContext,
         job: Job,
         signer: Signer,
         mandate: MandateId = NO_MANDATE,
@@ -118,7 +118,7 @@ class Metered(Act):
         rate card.
         """
         now_ns = time.time_ns()
-        version = stage.tariffs.in_force(job.offer.provider, now_ns)
+        version = stage.tariffs.effective_card(job.offer.provider, now_ns)
         terms = stage.tariffs.terms(version, job.offer)
         served = Served(job.offer.model, now_ns)
         await stage.client.payments.meter(
@@ -135,15 +135,15 @@ class Metered(Act):
             signer=signer,
         )
 
-    async def evening(self, stage: Stage) -> None:
+    async def finish_day(self, stage: ScenarioContext) -> None:
         """Attempts one charge over the mandate's cap, then ends the mandate."""
         try:
-            await self._claim(stage, _mandated(stage)[0], is_again=True)
+            await self._claim(stage, _mandate_jobs(stage)[0], is_again=True)
         except errors.MandateRefused as refused:
             self.refused_after = refused.code
         await stage.client.mandates.end(self._mandate, signer=stage.cast.consumers[GATEWAY].owner)
 
-    def checks(self, stage: Stage, closing: Closing) -> Iterator[Check]:
+    def checks(self, stage: ScenarioContext, closing: ClosingStatements) -> Iterator[Check]:
         self.metered = audit.read_metered(stage, closing, self.refused)
         charged = self.metered.charged
         claimed = [each for each in charged if each.job.consumer == GATEWAY]
@@ -156,7 +156,7 @@ class Metered(Act):
         )
         total = sum(each.amount for each in claimed)
         problems = []
-        if total != self.cap or self._by_mandate(stage, closing) != total:
+        if total != self.cap or self._mandate_total(stage, closing) != total:
             problems.append(f"expected the mandate's cap of {self.cap:,}")
         if self.refused_after != "MANDATE_EXCEEDED":
             problems.append("the charge over the cap was not rejected")
@@ -168,10 +168,10 @@ class Metered(Act):
             count=len(claimed),
         )
 
-    def _by_mandate(self, stage: Stage, closing: Closing) -> int:
+    def _mandate_total(self, stage: ScenarioContext, closing: ClosingStatements) -> int:
         postings = closing.postings[stage.cast.consumers[GATEWAY].money]
         return sum(each.amount for each in postings if each.origin == self._mandate)
 
 
-def _mandated(stage: Stage) -> list[Job]:
-    return [job for job in stage.plan.paid_by(Way.METER) if job.consumer == GATEWAY]
+def _mandate_jobs(stage: ScenarioContext) -> list[Job]:
+    return [job for job in stage.plan.paid_by(PaymentMethod.METER) if job.consumer == GATEWAY]

@@ -91,7 +91,7 @@ PRICE_LISTS: Final = (
 OTHER_BOOK: Final = Bundled.LITELLM
 
 
-class Books:
+class Catalogs:
     """Loads the bundled price catalogs and caches the rate cards built from them."""
 
     def __init__(self) -> None:
@@ -136,16 +136,16 @@ def price_list(provider: str) -> PriceList:
     return next(each for each in PRICE_LISTS if each.provider == provider)
 
 
-def models_of(provider: str) -> list[str]:
+def provider_models(provider: str) -> list[str]:
     return [offer.model for offer in OFFERS if offer.provider == provider]
 
 
-def moved(card: Card, minutes: int) -> Card:
+def shift_windows(card: Card, minutes: int) -> Card:
     """Returns a copy of the card with its time-of-day windows shifted by `minutes`."""
-    return replace(card, lines=tuple(_moved(line, minutes) for line in card.lines))
+    return replace(card, lines=tuple(_shift_line(line, minutes) for line in card.lines))
 
 
-def _moved(line: PriceLine, minutes: int) -> PriceLine:
+def _shift_line(line: PriceLine, minutes: int) -> PriceLine:
     if line.window == ALWAYS:
         return line
     window = line.window

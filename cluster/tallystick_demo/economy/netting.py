@@ -21,12 +21,12 @@ from tallystick.statements.posting import Posting, Side
 from tallystick_cluster.errors import DemoError
 from tallystick_demo.check_results import Check, check
 from tallystick_demo.data.request_traces import Trace
-from tallystick_demo.economy.audit import book_price, rounded
+from tallystick_demo.economy.audit import catalog_price, rounded
 from tallystick_demo.economy.model_prices import OFFERS, Offer
 from tallystick_demo.economy.participants import Party, Registrar
 from tallystick_demo.economy.request_plan import DAY_MS, Job
-from tallystick_demo.economy.scenario_base import Act, Shown, Stage
-from tallystick_demo.economy.statements import Closing
+from tallystick_demo.economy.scenario_base import ReportTable, Scenario, ScenarioContext
+from tallystick_demo.economy.statements import ClosingStatements
 from tallystick_demo.log_checks import usd
 from tallystick_demo.participants import MONEY_EXPONENT
 from tallystick_demo.request_plan import NANO_PER_USD
@@ -69,7 +69,7 @@ class Member:
 
 
 @dataclass(slots=True)
-class Netting(Act):
+class Netting(Scenario):
     """Records debts between providers and nets them, with one member defaulting.
 
     Attributes:
@@ -93,8 +93,8 @@ class Netting(Act):
     _operator: Signer | None = None
     _sequences: dict[int, SequenceNumber] = field(default_factory=dict)
 
-    async def prepare(self, stage: Stage) -> None:
-        self.debts = passed_on(stage.plan.jobs)
+    async def prepare(self, stage: ScenarioContext) -> None:
+        self.debts = forwarded_requests(stage.plan.jobs)
         registrar = Registrar(stage.client, stage.entropy)
         self._operator = await registrar.principal("clearing")
         made = await stage.client.units.create(
@@ -117,12 +117,12 @@ class Netting(Act):
             )
             self.members[party.name] = Member(party, account)
             stage.accounts[account] = f"{party.name}, owed"
-        await self._capitalise(stage)
+        await self._fund_providers(stage)
         stage.units[self._unit] = SYMBOL
         stage.accounts[AccountId(self._unit)] = "clearing"
         stage.accounts[broker.money] = BROKER
 
-    async def _capitalise(self, stage: Stage) -> None:
+    async def _fund_providers(self, stage: ScenarioContext) -> None:
         """Funds the providers, since a cheap provider earns less than it owes the others."""
         for name in stage.cast.providers:
             owes = sum(stage.price(each.job) for each in self.debts if each.debtor == name)
@@ -134,7 +134,7 @@ class Netting(Act):
                     signer=stage.cast.bank,
                 )
 
-    async def day(self, stage: Stage) -> None:
+    async def day(self, stage: ScenarioContext) -> None:
         """Records the accumulated debts every six simulated hours."""
         for until_ms in range(BOOK_EVERY_MS, DAY_MS + 1, BOOK_EVERY_MS):
             await stage.day.wait_for(until_ms)
@@ -143,9 +143,11 @@ class Netting(Act):
                 if until_ms - BOOK_EVERY_MS <= debt.job.day_ms < until_ms:
                     of_debtor[debt.debtor].append(debt)
             for debtor, debts in of_debtor.items():
-                await self._book(stage, self.members[debtor], debts)
+                await self._record_debts(stage, self.members[debtor], debts)
 
-    async def _book(self, stage: Stage, member: Member, debts: list[Debt]) -> None:
+    async def _record_debts(
+        self, stage: ScenarioContext, member: Member, debts: list[Debt]
+    ) -> None:
         """Records one member's debts as transfers in a single atomic envelope."""
         (receipt,) = await stage.client.payments.transfer_many(
             [member.account] * len(debts),
@@ -157,7 +159,7 @@ class Netting(Act):
         for index, debt in enumerate(debts):
             self._sequences[debt.job.number] = SequenceNumber(receipt.sequence + index)
 
-    async def evening(self, stage: Stage) -> None:
+    async def finish_day(self, stage: ScenarioContext) -> None:
         """Settles two netting windows, with a dispute and a default in the first."""
         debt = max(
             (each for each in self.debts if each.debtor != BROKER),
@@ -176,7 +178,7 @@ class Netting(Act):
         await self._lend(stage)
         await self._settle(stage)
 
-    async def _settle(self, stage: Stage) -> None:
+    async def _settle(self, stage: ScenarioContext) -> None:
         """Closes and settles the netting window, excluding members that cannot pay."""
         await stage.client.netting.close_window(self._unit, signer=self._operator)
         names = {member.account: name for name, member in self.members.items()}
@@ -194,13 +196,13 @@ class Netting(Act):
                 return
         raise DemoError("failed to settle the netting window: no member can pay")
 
-    async def _state(self, stage: Stage) -> NettingState:
+    async def _state(self, stage: ScenarioContext) -> NettingState:
         state = await stage.client.netting.get(self._unit, signer=self._operator)
         if state is None:
             raise DemoError(f"unit {SYMBOL} not found")
         return state
 
-    async def _lend(self, stage: Stage) -> None:
+    async def _lend(self, stage: ScenarioContext) -> None:
         """Issues enough money to the broker to cover its debts."""
         self.lent = sum(stage.price(each.job) for each in self.debts if each.debtor == BROKER)
         broker = self.members[BROKER].party
@@ -208,9 +210,9 @@ class Netting(Act):
             stage.cast.money_unit, broker.money, self.lent, signer=stage.cast.bank
         )
 
-    def checks(self, stage: Stage, closing: Closing) -> Iterator[Check]:
-        pairs = self._pairs(closing)
-        should_be = self._should_be(stage)
+    def checks(self, stage: ScenarioContext, closing: ClosingStatements) -> Iterator[Check]:
+        pairs = self._recorded_debts(closing)
+        should_be = self._expected_debts(stage)
         total = sum(should_be.values())
         yield check(
             "debts",
@@ -225,8 +227,8 @@ class Netting(Act):
         )
         problems = []
         for name, member in self.members.items():
-            owes, owed = _of(name, should_be)
-            paid, received = self._settled(closing, member)
+            owes, owed = _member_totals(name, should_be)
+            paid, received = self._settled_amounts(closing, member)
             if owes - owed != paid - received:
                 problems.append(f"{name} paid {paid - received} net, expected {owes - owed}")
             if closing.statements[member.account].closing.balance:
@@ -245,23 +247,25 @@ class Netting(Act):
             [] if self.failed == [BROKER] else [f"the members that defaulted were {self.failed}"],
         )
 
-    def shown(self, stage: Stage, closing: Closing) -> Iterator[Shown]:
-        should_be = self._should_be(stage)
+    def report_tables(
+        self, stage: ScenarioContext, closing: ClosingStatements
+    ) -> Iterator[ReportTable]:
+        should_be = self._expected_debts(stage)
         rows = []
         for name, member in self.members.items():
-            owes, owed = _of(name, should_be)
-            paid, received = self._settled(closing, member)
+            owes, owed = _member_totals(name, should_be)
+            paid, received = self._settled_amounts(closing, member)
             rows.append((name, usd(owes), usd(owed), usd(paid), usd(received)))
         gross, moved = sum(should_be.values()), sum(self.moved)
         rows.append(("all", usd(gross), usd(gross), usd(moved), usd(moved)))
-        yield Shown(
+        yield ReportTable(
             ("netting, USD", "owes gross", "is owed gross", "paid", "received"),
             tuple(rows),
             f"netting reduced the payments to {1000 * moved // max(gross, 1) / 10} % of the gross "
             "debts",
         )
 
-    def _pairs(self, closing: Closing) -> dict[tuple[str, str], int]:
+    def _recorded_debts(self, closing: ClosingStatements) -> dict[tuple[str, str], int]:
         """Returns the debt recorded in the ledger for each (debtor, creditor) pair."""
         names = {member.account: name for name, member in self.members.items()}
         found: dict[tuple[str, str], int] = defaultdict(int)
@@ -271,23 +275,23 @@ class Netting(Act):
                     found[name, names[AccountId(posting.counterparty)]] += posting.amount
         return dict(found)
 
-    def _should_be(self, stage: Stage) -> dict[tuple[str, str], int]:
+    def _expected_debts(self, stage: ScenarioContext) -> dict[tuple[str, str], int]:
         """Returns the expected debt of each (debtor, creditor) pair at catalog prices."""
         found: dict[tuple[str, str], int] = defaultdict(int)
         for debt in self.debts:
             at_ns = stage.day.at_ns(debt.job.day_ms)
-            version = stage.tariffs.in_force(debt.creditor, at_ns)
-            found[debt.pair] += rounded(book_price(stage, debt.job, version, at_ns))
+            version = stage.tariffs.effective_card(debt.creditor, at_ns)
+            found[debt.pair] += rounded(catalog_price(stage, debt.job, version, at_ns))
         return dict(found)
 
-    def _settled(self, closing: Closing, member: Member) -> tuple[int, int]:
+    def _settled_amounts(self, closing: ClosingStatements, member: Member) -> tuple[int, int]:
         """Returns the amounts that a member paid and received through netting."""
         postings = closing.postings[member.party.money]
         netted = [each for each in postings if each.cause == Cause.NETTING.name]
         return _sum(netted, Side.DEBIT), _sum(netted, Side.CREDIT)
 
 
-def passed_on(jobs: tuple[Job, ...]) -> list[Debt]:
+def forwarded_requests(jobs: tuple[Job, ...]) -> list[Debt]:
     """Deterministically selects the requests that providers forward to each other, and returns the
     resulting debts.
     """
@@ -307,7 +311,7 @@ def passed_on(jobs: tuple[Job, ...]) -> list[Debt]:
     return debts
 
 
-def _of(name: str, pairs: dict[tuple[str, str], int]) -> tuple[int, int]:
+def _member_totals(name: str, pairs: dict[tuple[str, str], int]) -> tuple[int, int]:
     """Returns the totals that member `name` owes and is owed."""
     owes = sum(amount for (debtor, _), amount in pairs.items() if debtor == name)
     return owes, sum(amount for (_, creditor), amount in pairs.items() if creditor == name)

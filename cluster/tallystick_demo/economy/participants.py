@@ -47,7 +47,7 @@ class Party:
 
 
 @dataclass(frozen=True, slots=True)
-class Cast:
+class Participants:
     """All registered participants of the economy demo. Consumers are in the same order as in
     `Plan.consumers`.
 
@@ -87,7 +87,7 @@ class Registrar(participants.Registrar):
         return Party(name, owner, tuple(workers), account.id)
 
 
-async def register(client: AsyncClient, plan: Plan, entropy: Entropy) -> Cast:
+async def register(client: AsyncClient, plan: Plan, entropy: Entropy) -> Participants:
     """Registers the bank, registry, auditor, providers and consumers.
 
     `client` must sign as the operator. `entropy` supplies the random bytes for key seeds.
@@ -115,7 +115,7 @@ async def register(client: AsyncClient, plan: Plan, entropy: Entropy) -> Cast:
         asyncio.gather(*(provider(each.provider) for each in PRICE_LISTS)),
         asyncio.gather(*(consumer(each) for each in plan.consumers)),
     )
-    return Cast(
+    return Participants(
         bank,
         auditor,
         registry,
@@ -125,7 +125,9 @@ async def register(client: AsyncClient, plan: Plan, entropy: Entropy) -> Cast:
     )
 
 
-async def pay_in(client: AsyncClient, cast: Cast, deposits_nano: Sequence[int]) -> None:
+async def deposit_funds(
+    client: AsyncClient, cast: Participants, deposits_nano: Sequence[int]
+) -> None:
     await asyncio.gather(
         *(
             client.units.issue(cast.money_unit, party.money, amount, signer=cast.bank)

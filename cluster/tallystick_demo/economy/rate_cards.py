@@ -18,13 +18,13 @@ from tallystick_demo.economy.model_prices import (
     MINUTES_PER_DAY,
     OFF_PEAK_MINUTE,
     PRICE_LISTS,
-    Books,
+    Catalogs,
     Offer,
     PriceList,
-    models_of,
-    moved,
+    provider_models,
+    shift_windows,
 )
-from tallystick_demo.economy.participants import Cast
+from tallystick_demo.economy.participants import Participants
 from tallystick_demo.economy.simulated_day import NS_PER_S, Day
 from tallystick_demo.participants import MONEY_EXPONENT
 from tallystick_ledger.ids import CardId, NameId
@@ -36,7 +36,7 @@ _MINUTE_NS: Final = 60 * NS_PER_S
 
 
 @dataclass(frozen=True, slots=True)
-class Times:
+class DaySchedule:
     """The wall-clock schedule of the simulated day and of off-peak pricing."""
 
     day: Day
@@ -52,7 +52,7 @@ class Times:
 
 
 @dataclass(frozen=True, slots=True)
-class Version:
+class CardVersion:
     """One published version of a provider's rate card.
 
     `date_ns` is the catalog lookup date. `lines` are the prices as stored in the ledger.
@@ -65,7 +65,7 @@ class Version:
     lines: LedgerCard
 
 
-def set_times(now_ns: int, seconds: int) -> Times:
+def set_times(now_ns: int, seconds: int) -> DaySchedule:
     """Schedules the simulated day so that off-peak pricing starts during it.
 
     The day lasts `seconds` and has a whole UTC minute well inside it.
@@ -75,19 +75,19 @@ def set_times(now_ns: int, seconds: int) -> Times:
     off_peak_ns = -(-(begins_ns + margin_ns) // _MINUTE_NS) * _MINUTE_NS
     latest_ns = begins_ns + seconds * NS_PER_S - margin_ns
     begins_ns += max(0, off_peak_ns - latest_ns)
-    return Times(Day(begins_ns, seconds), off_peak_ns)
+    return DaySchedule(Day(begins_ns, seconds), off_peak_ns)
 
 
-class Tariffs:
+class RateCards:
     """The providers' published rate cards."""
 
-    def __init__(self, books: Books, times: Times) -> None:
+    def __init__(self, books: Catalogs, times: DaySchedule) -> None:
         self.times = times
         self._books = books
-        self._versions: dict[str, list[Version]] = {each.provider: [] for each in PRICE_LISTS}
+        self._versions: dict[str, list[CardVersion]] = {each.provider: [] for each in PRICE_LISTS}
         self._names = Names({}, {}, {}, {})
 
-    async def publish(self, client: AsyncClient, cast: Cast) -> None:
+    async def publish(self, client: AsyncClient, cast: Participants) -> None:
         """Registers the model, meter and tier names and publishes all rate cards.
 
         Raises:
@@ -99,25 +99,25 @@ class Tariffs:
             *(self._publish(client, cast, each, cards[each.provider]) for each in PRICE_LISTS)
         )
 
-    def versions(self, provider: str) -> list[Version]:
+    def versions(self, provider: str) -> list[CardVersion]:
         """Returns a provider's rate card versions, oldest first."""
         return self._versions[provider]
 
     @property
-    def by_id(self) -> Mapping[CardId, Version]:
+    def by_id(self) -> Mapping[CardId, CardVersion]:
         return {each.id: each for versions in self._versions.values() for each in versions}
 
-    def in_force(self, provider: str, at_ns: int) -> Version:
+    def effective_card(self, provider: str, at_ns: int) -> CardVersion:
         """Returns the provider's rate card in effect at `at_ns`, or else its first card."""
         versions = self._versions[provider]
         begun = [each for each in versions if each.effective_from_ns <= at_ns]
         return begun[-1] if begun else versions[0]
 
-    def terms(self, version: Version, offer: Offer) -> CardTerms:
+    def terms(self, version: CardVersion, offer: Offer) -> CardTerms:
         """Returns the pricing terms of a hold for `offer`: rate card, model and service tiers."""
         return CardTerms(version.id, self._names.models[offer.model], self._tiers)
 
-    def price(self, version: Version, offer: Offer, usage: Usage, at_ns: int) -> int:
+    def price(self, version: CardVersion, offer: Offer, usage: Usage, at_ns: int) -> int:
         """Returns the amount in nano-USD that the ledger will charge for this usage."""
         return version.lines.price(usage, Served(offer.model, at_ns), self._names)
 
@@ -132,16 +132,16 @@ class Tariffs:
 
     def _cards(self, of: PriceList) -> list[Card]:
         minutes = self.times.moved_minutes if of.has_moved_windows else 0
-        return [moved(self._books.card(of, date_ns), minutes) for date_ns in of.dates_ns]
+        return [shift_windows(self._books.card(of, date_ns), minutes) for date_ns in of.dates_ns]
 
     async def _publish(
-        self, client: AsyncClient, cast: Cast, of: PriceList, cards: list[Card]
+        self, client: AsyncClient, cast: Participants, of: PriceList, cards: list[Card]
     ) -> None:
         party = cast.providers[of.provider]
         starts_ns = (self.times.day.begins_ns, self.times.day.noon_ns)
         before = CardId(bytes(16))
         for card, date_ns, start_ns in zip(cards, of.dates_ns, starts_ns, strict=False):
-            models = models_of(of.provider)
+            models = provider_models(of.provider)
             lines = ledger_card(card, self._names, exponent=MONEY_EXPONENT, models=models)
             made = await client.cards.publish(
                 cast.money_unit,
@@ -152,11 +152,11 @@ class Tariffs:
                 signer=party.pricer,
             )
             before = made.id
-            version = Version(of, date_ns, start_ns, made.id, lines)
+            version = CardVersion(of, date_ns, start_ns, made.id, lines)
             self._versions[of.provider].append(version)
 
 
-def dearest_nano(books: Books, offer: Offer, usage: Usage) -> int:
+def max_price_nano(books: Catalogs, offer: Offer, usage: Usage) -> int:
     """Returns the highest price of this usage at any time of the day, in nano-USD."""
     return max(
         card.price(usage, Served(offer.model, minute * _MINUTE_NS)).amount_nano
@@ -165,13 +165,13 @@ def dearest_nano(books: Books, offer: Offer, usage: Usage) -> int:
 
 
 async def _register_names(
-    client: AsyncClient, cast: Cast, cards: Mapping[str, Iterable[Card]]
+    client: AsyncClient, cast: Participants, cards: Mapping[str, Iterable[Card]]
 ) -> Names:
     lines = {
         provider: [
             line
             for card in versions
-            for model in models_of(provider)
+            for model in provider_models(provider)
             for line in card.lines_of(model)
         ]
         for provider, versions in cards.items()
@@ -183,7 +183,7 @@ async def _register_names(
         signer = cast.providers[provider].owner if provider else cast.registry
         return (await client.names.register(kind, text, signer=signer)).id
 
-    models = [(provider, model) for provider in lines for model in models_of(provider)]
+    models = [(provider, model) for provider in lines for model in provider_models(provider)]
     model_ids, meter_ids, tier_ids = await asyncio.gather(
         asyncio.gather(*(name(NameKind.MODEL, model, provider) for provider, model in models)),
         asyncio.gather(*(name(NameKind.METER, Meter(meter).label) for meter in meters)),

@@ -5,23 +5,25 @@ from typing import Final
 from tallystick.prices import ALWAYS
 from tallystick_demo.console import Screen, plain_table
 from tallystick_demo.data.request_traces import Trace
-from tallystick_demo.economy.model_prices import PRICE_LISTS, Books, models_of
+from tallystick_demo.economy.model_prices import PRICE_LISTS, Catalogs, provider_models
 from tallystick_demo.economy.report_statistics import Figures
-from tallystick_demo.economy.request_plan import Plan, Role, Way
+from tallystick_demo.economy.request_plan import PaymentMethod, Plan, Role
 from tallystick_demo.log_checks import usd
 
 _PER_MILLION: Final = 1_000_000_000  # nano-USD per USD
 _TITLE: Final = "Tallystick: a day of a token economy on three nodes"
 
 
-def introduce(screen: Screen, plan: Plan, seconds: int) -> None:
+def print_intro(screen: Screen, plan: Plan, seconds: int) -> None:
     """Prints the demo's title and describes its data and participants."""
     screen.title(_TITLE)
     of = {trace: [job for job in plan.jobs if job.arrival.trace is trace] for trace in Trace}
     azure, mooncake = of[Trace.AZURE], of[Trace.MOONCAKE]
     cached = sum(job.arrival.cached_tokens for job in mooncake)
     share = 100 * cached // (cached + sum(job.arrival.input_tokens for job in mooncake))
-    vouchers, metered = (len(plan.paid_by(way)) for way in (Way.CHANNEL, Way.METER))
+    vouchers, metered = (
+        len(plan.paid_by(way)) for way in (PaymentMethod.CHANNEL, PaymentMethod.METER)
+    )
     solos = sum(each.role is Role.SOLO for each in plan.consumers)
     companies = sum(each.role is Role.COMPANY for each in plan.consumers)
     for line in (
@@ -42,13 +44,13 @@ def introduce(screen: Screen, plan: Plan, seconds: int) -> None:
         screen.line(line)
 
 
-def show_prices(screen: Screen, books: Books) -> None:
+def show_prices(screen: Screen, books: Catalogs) -> None:
     """Prints each model's prices in USD per million tokens."""
     table = plain_table("USD per million", "in", "cached", "out", "book", "when")
     for of in PRICE_LISTS:
         for place, date_ns in enumerate(of.dates_ns):
             card = books.card(of, date_ns)
-            for model in models_of(of.provider):
+            for model in provider_models(of.provider):
                 lines = [
                     each
                     for each in card.lines_of(model)
@@ -80,7 +82,7 @@ def show_prices(screen: Screen, books: Books) -> None:
 def show_figures(screen: Screen, figures: Figures) -> None:
     _show_models(screen, figures)
     _show_parties(screen, figures)
-    _show_words(screen, figures)
+    _show_income(screen, figures)
     for shown in figures.tables:
         table = plain_table(*shown.columns)
         for row in shown.rows:
@@ -139,7 +141,7 @@ def _show_parties(screen: Screen, figures: Figures) -> None:
     screen.table(table)
 
 
-def _show_words(screen: Screen, figures: Figures) -> None:
+def _show_income(screen: Screen, figures: Figures) -> None:
     table = plain_table("income by authorization, USD", "payee-claimed", "payer-signed", "refunded")
     for each in figures.providers:
         table.add_row(

@@ -10,10 +10,10 @@ from typing import Any
 
 from tallystick.statements.posting import Authority
 from tallystick_demo.check_results import Check
-from tallystick_demo.economy.audit import Charged, charges_by_offer
+from tallystick_demo.economy.audit import MatchedCharge, charges_by_offer
 from tallystick_demo.economy.request_plan import Role
-from tallystick_demo.economy.scenario_base import Shown, Stage
-from tallystick_demo.economy.statements import Closing
+from tallystick_demo.economy.scenario_base import ReportTable, ScenarioContext
+from tallystick_demo.economy.statements import ClosingStatements
 from tallystick_ledger.ids import AccountId
 from tallystick_ledger.results import Cause
 
@@ -76,7 +76,7 @@ class Figures:
     models: Sequence[ModelFigures]
     providers: Sequence[PartyFigures]
     consumers: Sequence[PartyFigures]
-    tables: Sequence[Shown]
+    tables: Sequence[ReportTable]
     told: Mapping[str, str]
     checks: Sequence[Check]
     day_s: float
@@ -118,7 +118,7 @@ class Figures:
         }
 
 
-def models_of(charged: Sequence[Charged]) -> list[ModelFigures]:
+def model_totals(charged: Sequence[MatchedCharge]) -> list[ModelFigures]:
     found = []
     for (provider, model), charges in sorted(charges_by_offer(charged).items()):
         arrivals = [each.job.arrival for each in charges]
@@ -136,24 +136,26 @@ def models_of(charged: Sequence[Charged]) -> list[ModelFigures]:
     return found
 
 
-def providers_of(stage: Stage, closing: Closing) -> list[PartyFigures]:
+def provider_totals(stage: ScenarioContext, closing: ClosingStatements) -> list[PartyFigures]:
     parties = stage.cast.providers.values()
-    return [_party(party.name, [party.money], closing) for party in parties]
+    return [_party_totals(party.name, [party.money], closing) for party in parties]
 
 
-def consumers_of(stage: Stage, closing: Closing) -> list[PartyFigures]:
+def consumer_totals(stage: ScenarioContext, closing: ClosingStatements) -> list[PartyFigures]:
     """Returns each consumer's totals, with all one-person companies in one row."""
     found, solos = [], []
     for party, consumer in zip(stage.cast.consumers, stage.plan.consumers, strict=True):
         if consumer.role is Role.SOLO:
             solos.append(party.money)
         else:
-            found.append(_party(party.name, [party.money], closing))
-    found.append(_party(f"{len(solos)} companies of one person", solos, closing))
+            found.append(_party_totals(party.name, [party.money], closing))
+    found.append(_party_totals(f"{len(solos)} companies of one person", solos, closing))
     return found
 
 
-def _party(name: str, accounts: Sequence[AccountId], closing: Closing) -> PartyFigures:
+def _party_totals(
+    name: str, accounts: Sequence[AccountId], closing: ClosingStatements
+) -> PartyFigures:
     statements = [closing.statements[account] for account in accounts]
     moved = [each.movements.change for each in statements]
 

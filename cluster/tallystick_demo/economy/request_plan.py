@@ -52,7 +52,7 @@ class Role(Enum):
         return PrincipalType.INDIVIDUAL if is_person else PrincipalType.ORGANISATION
 
 
-class Way(Enum):
+class PaymentMethod(Enum):
     """The payment method of a job."""
 
     HOLD = "hold"
@@ -81,7 +81,7 @@ class Job:
     day_ms: int
     consumer: int
     offer: Offer
-    way: Way
+    way: PaymentMethod
 
     @property
     def usage(self) -> Usage:
@@ -111,7 +111,7 @@ class Plan:
     jobs: tuple[Job, ...]
     consumers: tuple[Consumer, ...]
 
-    def paid_by(self, way: Way) -> list[Job]:
+    def paid_by(self, way: PaymentMethod) -> list[Job]:
         return [job for job in self.jobs if job.way is way]
 
 
@@ -145,18 +145,18 @@ def make_plan(arrivals: Sequence[Arrival], weights: Sequence[ClientWeight], *, s
             drafts.append((arrival.at_ms * DAY_MS // span_ms, arrival, consumer, offer))
     drafts.sort(key=lambda each: each[0])
     jobs = tuple(
-        Job(number, arrival, day_ms, consumer, offer, _way(offer, consumer))
+        Job(number, arrival, day_ms, consumer, offer, _payment_method(offer, consumer))
         for number, (day_ms, arrival, consumer, offer) in enumerate(drafts, start=1)
     )
     return Plan(jobs, tuple(_consumer(place) for place in range(len(weights))))
 
 
-def _way(offer: Offer, consumer: int) -> Way:
+def _payment_method(offer: Offer, consumer: int) -> PaymentMethod:
     if offer.trace is Trace.MOONCAKE and consumer < FREQUENT_SIGNERS:
-        return Way.CHANNEL
+        return PaymentMethod.CHANNEL
     if offer.model == METERED_MODEL and consumer <= COMPANIES:
-        return Way.METER
-    return Way.HOLD
+        return PaymentMethod.METER
+    return PaymentMethod.HOLD
 
 
 def _consumer(place: int) -> Consumer:

@@ -26,22 +26,33 @@ from tallystick_demo.economy.agents import Agents
 from tallystick_demo.economy.audit import check_prices
 from tallystick_demo.economy.balance_checks import check_books
 from tallystick_demo.economy.corrections import Corrections
-from tallystick_demo.economy.hold_payments import Requests
-from tallystick_demo.economy.metered_payments import Metered
-from tallystick_demo.economy.model_prices import Books
+from tallystick_demo.economy.hold_payments import HoldPayments
+from tallystick_demo.economy.metered_payments import MeteredPayments
+from tallystick_demo.economy.model_prices import Catalogs
 from tallystick_demo.economy.netting import Netting
-from tallystick_demo.economy.participants import Cast, pay_in, register
-from tallystick_demo.economy.rate_cards import Tariffs, dearest_nano, set_times
-from tallystick_demo.economy.report import introduce, show_prices
-from tallystick_demo.economy.report_statistics import Figures, consumers_of, models_of, providers_of
+from tallystick_demo.economy.participants import Participants, deposit_funds, register
+from tallystick_demo.economy.rate_cards import RateCards, max_price_nano, set_times
+from tallystick_demo.economy.report import print_intro, show_prices
+from tallystick_demo.economy.report_statistics import (
+    Figures,
+    consumer_totals,
+    model_totals,
+    provider_totals,
+)
 from tallystick_demo.economy.request_plan import Plan, make_plan
-from tallystick_demo.economy.scenario_base import Act, Stage
+from tallystick_demo.economy.scenario_base import Scenario, ScenarioContext
 from tallystick_demo.economy.simulated_day import NS_PER_S, wait_until
-from tallystick_demo.economy.statements import Closing, read_books
+from tallystick_demo.economy.statements import ClosingStatements, read_books
 from tallystick_demo.economy.subsidies import Subsidies
 from tallystick_demo.economy.vouchers import Vouchers
 from tallystick_demo.log_checks import ReportedState
-from tallystick_demo.nodes import agreed, first_failure, led, nodes_stopped, timed
+from tallystick_demo.nodes import (
+    nodes_stopped,
+    raise_first_failure,
+    running_cluster,
+    timed,
+    wait_for_agreement,
+)
 from tallystick_demo.participants import MONEY_EXPONENT, MONEY_SYMBOL
 from tallystick_demo.request_plan import NANO_PER_USD
 
@@ -58,18 +69,18 @@ class Options(place.Options):
     seconds: int
 
 
-class Acts:
+class Scenarios:
     def __init__(self) -> None:
-        self.requests = Requests()
+        self.requests = HoldPayments()
         self.subsidies = Subsidies()
-        self.metered = Metered()
+        self.metered = MeteredPayments()
         self.agents = Agents(metered=self.metered)
         self.vouchers = Vouchers()
         self.corrections = Corrections(requests=self.requests)
         self.netting = Netting()
 
     @property
-    def all(self) -> Sequence[Act]:
+    def all(self) -> Sequence[Scenario]:
         """All scenarios, in the order in which they are prepared and checked."""
         return tuple(vars(self).values())
 
@@ -81,9 +92,9 @@ class Outcome:
     `closing` has the auditor's statements and postings, and `told` each node's reported state.
     """
 
-    stage: Stage
-    acts: Acts
-    closing: Closing
+    stage: ScenarioContext
+    acts: Scenarios
+    closing: ClosingStatements
     told: Sequence[ReportedState]
     wall_s: float
 
@@ -95,22 +106,22 @@ def run_economy(options: Options, screen: Screen) -> Figures:
         ClusterError: The cluster could not be created, or failed during the run.
         TallystickError: The ledger rejected a request unexpectedly.
     """
-    return figures_of(play(options, screen))
+    return compute_statistics(run_simulation(options, screen))
 
 
-def play(options: Options, screen: Screen) -> Outcome:
+def run_simulation(options: Options, screen: Screen) -> Outcome:
     """Starts a cluster, simulates the day, reads the statements and stops the nodes."""
     arrivals = [each for trace in Trace for each in load_arrivals(trace, options.requests)]
     plan = make_plan(arrivals, load_weights(), seed=options.seed)
-    books = Books()
-    introduce(screen, plan, options.seconds)
+    books = Catalogs()
+    print_intro(screen, plan, options.seconds)
     show_prices(screen, books)
     layout = create_cluster(options.directory, node_count=NODES, now_ns=time.time_ns())
     with nodes_stopped(layout, screen):
-        return run_interruptible(_play(layout, plan, books, options, screen))
+        return run_interruptible(_simulate(layout, plan, books, options, screen))
 
 
-def figures_of(outcome: Outcome) -> Figures:
+def compute_statistics(outcome: Outcome) -> Figures:
     """Runs all checks on a finished run and computes its statistics."""
     stage, closing, acts = outcome.stage, outcome.closing, outcome.acts
     checks = [each for act in acts.all for each in act.checks(stage, closing)]
@@ -122,10 +133,10 @@ def figures_of(outcome: Outcome) -> Figures:
     told = {label: value for act in acts.all for label, value in act.told.items()}
     return Figures(
         len(stage.plan.jobs),
-        models_of(charged),
-        providers_of(stage, closing),
-        consumers_of(stage, closing),
-        [table for act in acts.all for table in act.shown(stage, closing)],
+        model_totals(charged),
+        provider_totals(stage, closing),
+        consumer_totals(stage, closing),
+        [table for act in acts.all for table in act.report_tables(stage, closing)],
         told,
         checks,
         acts.requests.elapsed_s,
@@ -133,18 +144,18 @@ def figures_of(outcome: Outcome) -> Figures:
     )
 
 
-async def _play(
-    layout: ClusterLayout, plan: Plan, books: Books, options: Options, screen: Screen
+async def _simulate(
+    layout: ClusterLayout, plan: Plan, books: Catalogs, options: Options, screen: Screen
 ) -> Outcome:
     started_s = time.monotonic()
-    acts = Acts()
-    async with led(layout, screen) as client:
+    acts = Scenarios()
+    async with running_cluster(layout, screen) as client:
         with timed(screen, "principals, keys, the unit and accounts registered"):
             cast = await register(client, plan, os.urandom)
         if options.keep:
             write_names(layout, cast)
-        tariffs = Tariffs(books, set_times(time.time_ns(), options.seconds))
-        stage = Stage(
+        tariffs = RateCards(books, set_times(time.time_ns(), options.seconds))
+        stage = ScenarioContext(
             client,
             plan,
             cast,
@@ -158,12 +169,12 @@ async def _play(
         )
         await _prepare(stage, acts)
         with timed(screen, f"the day: {len(plan.jobs):,} requests"):
-            await _day(stage, acts)
+            await _run_day(stage, acts)
         with timed(screen, "the evening: channels closed, corrections, netting"):
             for act in acts.all:
-                await act.evening(stage)
+                await act.finish_day(stage)
         with timed(screen, "all nodes reached the same sequence number"):
-            told = await agreed(layout)
+            told = await wait_for_agreement(layout)
         with timed(screen, "the auditor has read every account's history"):
             from_ns = stage.day.begins_ns
             closing = await asyncio.to_thread(
@@ -172,11 +183,11 @@ async def _play(
     return Outcome(stage, acts, closing, told, time.monotonic() - started_s)
 
 
-async def _prepare(stage: Stage, acts: Acts) -> None:
+async def _prepare(stage: ScenarioContext, acts: Scenarios) -> None:
     with timed(stage.screen, "rate cards published with at least a minute's notice"):
         await stage.tariffs.publish(stage.client, stage.cast)
     with timed(stage.screen, "deposits paid in, channels opened"):
-        await pay_in(stage.client, stage.cast, deposits_nano(stage))
+        await deposit_funds(stage.client, stage.cast, deposits_nano(stage))
         for act in acts.all:
             await act.prepare(stage)
     left_s = (stage.day.begins_ns - time.time_ns()) // NS_PER_S
@@ -185,20 +196,20 @@ async def _prepare(stage: Stage, acts: Acts) -> None:
         await wait_until(stage.day.begins_ns)
 
 
-async def _day(stage: Stage, acts: Acts) -> None:
-    with first_failure():
+async def _run_day(stage: ScenarioContext, acts: Scenarios) -> None:
+    with raise_first_failure():
         async with asyncio.TaskGroup() as group:
             for act in acts.all:
                 group.create_task(act.day(stage))
 
 
-def deposits_nano(stage: Stage) -> list[int]:
+def deposits_nano(stage: ScenarioContext) -> list[int]:
     """Returns each consumer's deposit: its maximum costs plus headroom for holds."""
     needs = [0] * len(stage.plan.consumers)
     room = 0
     for job in stage.plan.jobs:
-        needs[job.consumer] += dearest_nano(stage.books, job.offer, job.usage)
-        room = max(room, dearest_nano(stage.books, job.offer, job.worst_usage))
+        needs[job.consumer] += max_price_nano(stage.books, job.offer, job.usage)
+        room = max(room, max_price_nano(stage.books, job.offer, job.worst_usage))
     room *= stage.in_flight
     # Channel deposits are separate from the funds for holds, so nothing is needed twice.
     return [-(-(need + room) // NANO_PER_USD) * NANO_PER_USD for need in needs]
@@ -215,7 +226,7 @@ def _check_nodes(told: Sequence[ReportedState]) -> Check:
     )
 
 
-def write_names(layout: ClusterLayout, cast: Cast) -> None:
+def write_names(layout: ClusterLayout, cast: Participants) -> None:
     """Writes the participants' key files and an address book for use with the CLI."""
     parties = (*cast.providers.values(), *cast.consumers)
     signers = [cast.bank, cast.auditor, cast.registry]

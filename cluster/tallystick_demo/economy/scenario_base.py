@@ -6,18 +6,18 @@ from dataclasses import dataclass, field
 from tallystick import AsyncClient
 from tallystick_demo.check_results import Check
 from tallystick_demo.console import Screen
-from tallystick_demo.economy.model_prices import Books
-from tallystick_demo.economy.participants import Cast
-from tallystick_demo.economy.rate_cards import Tariffs
+from tallystick_demo.economy.model_prices import Catalogs
+from tallystick_demo.economy.participants import Participants
+from tallystick_demo.economy.rate_cards import RateCards
 from tallystick_demo.economy.request_plan import Job, Plan
 from tallystick_demo.economy.simulated_day import Day
-from tallystick_demo.economy.statements import Closing
+from tallystick_demo.economy.statements import ClosingStatements
 from tallystick_demo.participants import Entropy
 from tallystick_ledger.ids import AccountId, UnitId
 
 
 @dataclass(frozen=True, slots=True)
-class Stage:
+class ScenarioContext:
     """The context that all scenarios of the economy demo share.
 
     `client` signs as the operator by default. `in_flight` limits concurrent requests. Scenarios add
@@ -26,9 +26,9 @@ class Stage:
 
     client: AsyncClient
     plan: Plan
-    cast: Cast
-    books: Books
-    tariffs: Tariffs
+    cast: Participants
+    books: Catalogs
+    tariffs: RateCards
     screen: Screen
     in_flight: int
     entropy: Entropy
@@ -45,12 +45,12 @@ class Stage:
         Only scenarios use this method. Checks recompute prices independently.
         """
         at_ns = self.day.at_ns(job.day_ms)
-        version = self.tariffs.in_force(job.offer.provider, at_ns)
+        version = self.tariffs.effective_card(job.offer.provider, at_ns)
         return self.tariffs.price(version, job.offer, job.usage, at_ns)
 
 
 @dataclass(frozen=True, slots=True)
-class Shown:
+class ReportTable:
     """A table for the demo's final report. The first column holds names, and `note` is printed
     below the table.
     """
@@ -61,7 +61,7 @@ class Shown:
 
 
 @dataclass(slots=True)
-class Act:
+class Scenario:
     """Base class for one scenario of the economy demo, with a hook for each phase.
 
     The hooks run in the order in which they are defined. The labels and values in `told` end the
@@ -70,23 +70,25 @@ class Act:
 
     told: dict[str, str] = field(default_factory=dict)
 
-    async def prepare(self, stage: Stage) -> None:
+    async def prepare(self, stage: ScenarioContext) -> None:
         """Sets up the scenario before the simulated day starts, while the rate cards are not yet in
         effect.
         """
 
-    async def day(self, stage: Stage) -> None:
+    async def day(self, stage: ScenarioContext) -> None:
         """Runs during the simulated day, concurrently with the other scenarios."""
 
-    async def evening(self, stage: Stage) -> None:
+    async def finish_day(self, stage: ScenarioContext) -> None:
         """Finishes the scenario after the simulated day ends. The scenarios finish one at a
         time.
         """
 
-    def checks(self, stage: Stage, closing: Closing) -> Iterator[Check]:
+    def checks(self, stage: ScenarioContext, closing: ClosingStatements) -> Iterator[Check]:
         del stage, closing
         yield from ()
 
-    def shown(self, stage: Stage, closing: Closing) -> Iterator[Shown]:
+    def report_tables(
+        self, stage: ScenarioContext, closing: ClosingStatements
+    ) -> Iterator[ReportTable]:
         del stage, closing
         yield from ()

@@ -45,7 +45,7 @@ async def wait_until(at_ns: int) -> None:
         await asyncio.sleep(left_ns / NS_PER_S)
 
 
-def clock(day_ms: int) -> str:
+def format_time_of_day(day_ms: int) -> str:
     """Formats a time of the simulated day as HH:MM."""
     minutes = day_ms // 60_000
     return f"{minutes // 60:02}:{minutes % 60:02}"

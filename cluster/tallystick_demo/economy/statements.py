@@ -14,7 +14,7 @@ from tallystick.statements.projection_sync import compare
 from tallystick.statements.sqlite_projection import Projection
 from tallystick.statements.statement import Statement
 from tallystick_cluster.layout import ClusterLayout
-from tallystick_demo.economy.participants import Cast
+from tallystick_demo.economy.participants import Participants
 from tallystick_ledger.ids import AccountId
 
 IN_MEMORY: Final = ":memory:"
@@ -22,7 +22,7 @@ _FOR_EVER_NS: Final = 2**63 - 1
 
 
 @dataclass(frozen=True, slots=True)
-class Closing:
+class ClosingStatements:
     """The statements and postings of all accounts at the end of the demo.
 
     `names` are the owners' names. `statements` cover the day, while `postings` include earlier
@@ -41,8 +41,8 @@ class Closing:
 
 
 def read_books(
-    layout: ClusterLayout, cast: Cast, accounts: Mapping[AccountId, str], from_ns: int
-) -> Closing:
+    layout: ClusterLayout, cast: Participants, accounts: Mapping[AccountId, str], from_ns: int
+) -> ClosingStatements:
     """Builds every account's statement from the log and compares it with the ledger's balance.
 
     Blocks while reading with the auditor's key. The statements start at `from_ns`.
@@ -55,7 +55,7 @@ def read_books(
     with client, Projection(IN_MEMORY, client.ledger_id) as projection:
         compared = compare(client, projection, ids)
         account_count = client.status(linearizable=True).account_count
-        return Closing(
+        return ClosingStatements(
             accounts,
             {each: projection.statement(each, from_ns, _FOR_EVER_NS) for each in ids},
             {each: tuple(projection.postings(each, 0, _FOR_EVER_NS)) for each in ids},

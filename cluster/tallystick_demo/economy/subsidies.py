@@ -18,8 +18,8 @@ from tallystick_demo.check_results import Check, check
 from tallystick_demo.economy.audit import NOBODY
 from tallystick_demo.economy.participants import Party, Registrar
 from tallystick_demo.economy.request_plan import Role
-from tallystick_demo.economy.scenario_base import Act, Shown, Stage
-from tallystick_demo.economy.statements import Closing
+from tallystick_demo.economy.scenario_base import ReportTable, Scenario, ScenarioContext
+from tallystick_demo.economy.statements import ClosingStatements
 from tallystick_demo.log_checks import usd
 from tallystick_demo.request_plan import NANO_PER_USD
 from tallystick_ledger.ids import AccountId, GrantId
@@ -67,7 +67,7 @@ class Share:
 
 
 @dataclass(slots=True)
-class Subsidies(Act):
+class Subsidies(Scenario):
     """Gives each one-person company a grant and claws back the unspent money.
 
     Attributes:
@@ -79,14 +79,14 @@ class Subsidies(Act):
     refused: str = ""
     _city: Party | None = None
 
-    async def prepare(self, stage: Stage) -> None:
+    async def prepare(self, stage: ScenarioContext) -> None:
         """Funds the sponsor and creates the grants, including one rejected duplicate."""
         registrar = Registrar(stage.client, stage.entropy)
         cast, client = stage.cast, stage.client
         city = await registrar.party(SPONSOR, cast.money_unit, [], PrincipalType.ORGANISATION)
         self._city = city
         stage.accounts[city.money] = SPONSOR
-        solos = _solos(stage)
+        solos = _solo_companies(stage)
         total = GRANT_NANO * (len(solos) + 1)
         await client.units.issue(cast.money_unit, city.money, total, signer=cast.bank)
         listed = await client.grants.make_list(
@@ -117,14 +117,14 @@ class Subsidies(Act):
                 self.grants[solo.name] = made.id
                 stage.accounts[AccountId(made.id)] = f"grant to {solo.name}"
 
-    async def evening(self, stage: Stage) -> None:
+    async def finish_day(self, stage: ScenarioContext) -> None:
         """Claws back the unspent balance of every grant."""
         if self._city is None:
             return
         for grant in self.grants.values():
             await stage.client.grants.claw_back(grant, signer=self._city.owner)
 
-    def checks(self, stage: Stage, closing: Closing) -> Iterator[Check]:
+    def checks(self, stage: ScenarioContext, closing: ClosingStatements) -> Iterator[Check]:
         """Checks the grants' payments, the eligibility rules and the sponsor's balance."""
         shares = self.shares(stage, closing)
         problems = []
@@ -162,7 +162,7 @@ class Subsidies(Act):
         )
         yield self._check_pool(closing, paid)
 
-    def _check_pool(self, closing: Closing, paid: int) -> Check:
+    def _check_pool(self, closing: ClosingStatements, paid: int) -> Check:
         problems = []
         left = closing.statements[self._city.money].closing.balance if self._city else 0
         if left + paid != GRANT_NANO * (len(self.grants) + 1):
@@ -173,7 +173,9 @@ class Subsidies(Act):
         text = f"unspent grants were clawed back: the city's pool has {left:,} nano-USD"
         return check("pool", text, problems, count=len(self.grants))
 
-    def shown(self, stage: Stage, closing: Closing) -> Iterator[Shown]:
+    def report_tables(
+        self, stage: ScenarioContext, closing: ClosingStatements
+    ) -> Iterator[ReportTable]:
         """Yields the report's table of subsidies paid to each provider that the grants allow."""
         rows = []
         shares = self.shares(stage, closing)
@@ -189,18 +191,20 @@ class Subsidies(Act):
                 )
             )
         columns = ("the city's grants, USD", "companies", "charges", "charged", "paid")
-        yield Shown(columns, tuple(rows))
+        yield ReportTable(columns, tuple(rows))
 
-    def shares(self, stage: Stage, closing: Closing) -> list[Share]:
+    def shares(self, stage: ScenarioContext, closing: ClosingStatements) -> list[Share]:
         """Returns the grant's share of every subsidized hold, read from the postings."""
         names = {party.money: name for name, party in stage.cast.providers.items()}
         found = []
-        for solo in _solos(stage):
+        for solo in _solo_companies(stage):
             grant = self.grants.get(solo.name)
             if grant is None:
                 continue
-            own = _by_hold(closing.postings[solo.money])
-            for hold, (pinned, paid, payee) in _by_hold(closing.postings[AccountId(grant)]).items():
+            own = _totals_by_hold(closing.postings[solo.money])
+            for hold, (pinned, paid, payee) in _totals_by_hold(
+                closing.postings[AccountId(grant)]
+            ).items():
                 own_pinned, own_paid, _ = own.get(hold, (0, 0, payee))
                 provider = names.get(payee, "nobody")
                 whole, charge = pinned + own_pinned, paid + own_paid
@@ -208,12 +212,12 @@ class Subsidies(Act):
         return found
 
 
-def _solos(stage: Stage) -> list[Party]:
+def _solo_companies(stage: ScenarioContext) -> list[Party]:
     pairs = zip(stage.cast.consumers, stage.plan.consumers, strict=True)
     return [party for party, consumer in pairs if consumer.role is Role.SOLO]
 
 
-def _by_hold(postings: tuple[Posting, ...]) -> dict[bytes, tuple[int, int, AccountId]]:
+def _totals_by_hold(postings: tuple[Posting, ...]) -> dict[bytes, tuple[int, int, AccountId]]:
     """Returns the reserved amount, captured amount and payee of each hold."""
     found: dict[bytes, tuple[int, int, AccountId]] = {}
     for posting in postings:

@@ -20,11 +20,11 @@ from tallystick.reading.history import HistoryFilter
 from tallystick.resources.channels import Channel
 from tallystick.statements.posting import Side
 from tallystick_demo.check_results import Check, check
-from tallystick_demo.economy.audit import Charged, book_price, rounded
+from tallystick_demo.economy.audit import MatchedCharge, catalog_price, rounded
 from tallystick_demo.economy.participants import Registrar
-from tallystick_demo.economy.request_plan import DAY_MS, Job, Way
-from tallystick_demo.economy.scenario_base import Act, Stage
-from tallystick_demo.economy.statements import Closing
+from tallystick_demo.economy.request_plan import DAY_MS, Job, PaymentMethod
+from tallystick_demo.economy.scenario_base import Scenario, ScenarioContext
+from tallystick_demo.economy.statements import ClosingStatements
 from tallystick_ledger.ids import ChannelId
 from tallystick_ledger.records import Kind
 from tallystick_ledger.records import Voucher as VoucherRecord
@@ -34,7 +34,7 @@ REDEEM_EVERY_MS: Final = DAY_MS // 12
 
 
 @dataclass(slots=True)
-class Tab:
+class ConsumerChannel:
     """One consumer's payment channel, with its jobs in order and its latest voucher.
 
     `consumer` is an index into the plan's consumers. `deposit` is the total so far.
@@ -51,12 +51,12 @@ class Tab:
         before = (0, NO_COMMITMENT)
         if self.last is not None:
             before = (self.last.cumulative, self.last.commitment)
-        self.last = self.channel.voucher(before[0] + price, chained(before[1], job))
+        self.last = self.channel.voucher(before[0] + price, commitment_hash(before[1], job))
         return self.last
 
 
 @dataclass(slots=True)
-class Vouchers(Act):
+class Vouchers(Scenario):
     """Pays for jobs with vouchers that the provider redeems periodically.
 
     Attributes:
@@ -68,17 +68,17 @@ class Vouchers(Act):
         charged: The charges as recomputed by the auditor.
     """
 
-    tabs: list[Tab] = field(default_factory=list)
+    tabs: list[ConsumerChannel] = field(default_factory=list)
     signed: int = 0
     redeemed: int = 0
     short: int = 0
     commitments: dict[ChannelId, bytes] = field(default_factory=dict)
-    charged: list[Charged] = field(default_factory=list)
+    charged: list[MatchedCharge] = field(default_factory=list)
 
-    async def prepare(self, stage: Stage) -> None:
+    async def prepare(self, stage: ScenarioContext) -> None:
         """Opens a channel for each regular customer, funded for half of its jobs."""
         jobs: dict[int, list[Job]] = defaultdict(list)
-        for job in stage.plan.paid_by(Way.CHANNEL):
+        for job in stage.plan.paid_by(PaymentMethod.CHANNEL):
             jobs[job.consumer].append(job)
         registrar = Registrar(stage.client, stage.entropy)
         for consumer, of_consumer in sorted(jobs.items()):
@@ -93,13 +93,13 @@ class Vouchers(Act):
                 add_key=True,
                 signer=payer.owner,
             )
-            self.tabs.append(Tab(consumer, channel, of_consumer, deposit))
+            self.tabs.append(ConsumerChannel(consumer, channel, of_consumer, deposit))
 
-    async def day(self, stage: Stage) -> None:
+    async def day(self, stage: ScenarioContext) -> None:
         """Signs a voucher for each job and redeems the vouchers every two simulated hours."""
         tabs = {tab.consumer: tab for tab in self.tabs}
         next_ms = REDEEM_EVERY_MS
-        for job in stage.plan.paid_by(Way.CHANNEL):
+        for job in stage.plan.paid_by(PaymentMethod.CHANNEL):
             while job.day_ms >= next_ms:
                 await self._redeem(stage)
                 next_ms += REDEEM_EVERY_MS
@@ -110,7 +110,7 @@ class Vouchers(Act):
             self.signed += 1
         await self._redeem(stage)
 
-    async def _redeem(self, stage: Stage) -> None:
+    async def _redeem(self, stage: ScenarioContext) -> None:
         """Redeems each channel's latest voucher, topping up the deposit if needed."""
         for tab in self.tabs:
             if tab.last is None:
@@ -127,7 +127,7 @@ class Vouchers(Act):
                 await stage.client.channels.redeem(tab.last, signer=payee.biller)
                 self.redeemed += 1
 
-    async def _top_up(self, stage: Stage, tab: Tab) -> None:
+    async def _top_up(self, stage: ScenarioContext, tab: ConsumerChannel) -> None:
         """Raises a channel's deposit to cover all of its jobs."""
         self.short += 1
         needed = sum(stage.price(job) for job in tab.jobs)
@@ -137,7 +137,7 @@ class Vouchers(Act):
         )
         tab.deposit = needed
 
-    async def evening(self, stage: Stage) -> None:
+    async def finish_day(self, stage: ScenarioContext) -> None:
         """Closes the channels and reads each one's final commitment (a hash of its jobs) from the
         ledger.
         """
@@ -154,7 +154,7 @@ class Vouchers(Act):
                 if isinstance(record, VoucherRecord) and entry.ok:
                     self.commitments[record.channel] = record.commitment
 
-    def checks(self, stage: Stage, closing: Closing) -> Iterator[Check]:
+    def checks(self, stage: ScenarioContext, closing: ClosingStatements) -> Iterator[Check]:
         """Checks each channel's total and the hash of its jobs, and that at least one deposit was
         topped up.
         """
@@ -166,11 +166,11 @@ class Vouchers(Act):
             should_be, commitment = 0, NO_COMMITMENT
             for job in tab.jobs:
                 at_ns = stage.day.at_ns(job.day_ms)
-                version = stage.tariffs.in_force(job.offer.provider, at_ns)
-                exact = book_price(stage, job, version, at_ns)
+                version = stage.tariffs.effective_card(job.offer.provider, at_ns)
+                exact = catalog_price(stage, job, version, at_ns)
                 should_be += rounded(exact)
-                commitment = chained(commitment, job)
-                self.charged.append(Charged(job, rounded(exact), exact, at_ns, version))
+                commitment = commitment_hash(commitment, job)
+                self.charged.append(MatchedCharge(job, rounded(exact), exact, at_ns, version))
             if paid.get(tab.channel.id) != should_be:
                 problems.append(f"{name} paid {paid.get(tab.channel.id)}, expected {should_be}")
             if self.commitments.get(tab.channel.id) != commitment:
@@ -190,7 +190,7 @@ class Vouchers(Act):
             [] if self.short else ["no voucher exceeded its deposit"],
         )
 
-    def _paid(self, stage: Stage, closing: Closing) -> dict[ChannelId, int]:
+    def _paid(self, stage: ScenarioContext, closing: ClosingStatements) -> dict[ChannelId, int]:
         paid: dict[ChannelId, int] = defaultdict(int)
         for party in stage.cast.providers.values():
             for posting in closing.postings[party.money]:
@@ -199,6 +199,6 @@ class Vouchers(Act):
         return dict(paid)
 
 
-def chained(before: bytes, job: Job) -> bytes:
+def commitment_hash(before: bytes, job: Job) -> bytes:
     """Returns the hash that a job's voucher commits to, covering the job and the previous hash."""
     return commitment_to(before + f"{job.number} {job.offer.model} {job.usage}".encode())

@@ -103,13 +103,13 @@ def misspelt_variable(names: Iterable[str]) -> str:
             continue
         if _OF_KUBERNETES.fullmatch(word):
             continue
-        near = max(_KNOWN, key=lambda known: (_likeness(word, known), known))
-        if _likeness(word, near) >= 75:
+        near = max(_KNOWN, key=lambda known: (_similarity(word, known), known))
+        if _similarity(word, near) >= 75:
             return f"unknown environment variable {name}; did you mean {PREFIX}{near}?"
     return ""
 
 
-def complaint(
+def format_validation_error(
     model: type,
     problems: Iterable[Mapping[str, Any]],
     *,
@@ -129,7 +129,7 @@ def complaint(
     """
     problem = min(problems, key=lambda each: _ORDER.get(each["type"], 1))
     keys: Sequence[str | int] = problem["loc"]
-    reason = _reason(model, problem)
+    reason = _describe_problem(model, problem)
     by_name = {name.upper(): name for name in variables}
     for count in range(len(keys), 0, -1):  # RAFT__TICK_MS, or RAFT as a whole
         variable = PREFIX + "__".join(map(str, keys[:count])).upper()
@@ -147,10 +147,10 @@ def unknown_setting_hint(model: type, problem: Mapping[str, Any]) -> str:
     below a user-chosen name is probably the rest of that name. `model` describes the whole file.
     """
     keys, value = [str(key) for key in problem["loc"]], problem["input"]
-    known = _names(model, keys[:-1])
+    known = _allowed_names(model, keys[:-1])
     if similar := did_you_mean(keys[-1], known):
         return similar
-    if len(keys) > 2 and isinstance(value, dict) and not _names(model, keys[:-2]):
+    if len(keys) > 2 and isinstance(value, dict) and not _allowed_names(model, keys[:-2]):
         name = keys[-2:]
         while value and (key := next(iter(value))) not in known and isinstance(value[key], dict):
             name.append(key)
@@ -160,7 +160,7 @@ def unknown_setting_hint(model: type, problem: Mapping[str, Any]) -> str:
     return ""
 
 
-def _reason(model: type, problem: Mapping[str, Any]) -> str:
+def _describe_problem(model: type, problem: Mapping[str, Any]) -> str:
     kind, said = problem["type"], problem["input"]
     if kind == "extra_forbidden":
         return f"is unknown{unknown_setting_hint(model, problem)}"
@@ -169,12 +169,12 @@ def _reason(model: type, problem: Mapping[str, Any]) -> str:
     if kind in {"list_type", "tuple_type"} and isinstance(said, str):
         return f'must be a list: ["{said}"]'
     if kind in _MUST_BE:
-        return f"must be {_MUST_BE[kind]}, not {_shown(said)}"
+        return f"must be {_MUST_BE[kind]}, not {_format_value(said)}"
     message: str = problem["msg"]
     return _SHOULD.sub("must", message.removeprefix("Value error, "))
 
 
-def _names(model: type, keys: Sequence[str | int]) -> Collection[str]:
+def _allowed_names(model: type, keys: Sequence[str | int]) -> Collection[str]:
     """Returns the setting names that `model` allows under the key path `keys`."""
     for key in keys:
         fields = {field.alias or name: field for name, field in _fields(model).items()}
@@ -192,11 +192,11 @@ def _fields(model: type) -> Mapping[str, Any]:
     return found
 
 
-def _likeness(one: str, other: str) -> int:
+def _similarity(one: str, other: str) -> int:
     """Returns the similarity of two strings, from 0 to 100."""
     return int(100 * SequenceMatcher(None, one, other).ratio())
 
 
-def _shown(value: object) -> str:
+def _format_value(value: object) -> str:
     text = str(value).lower() if isinstance(value, bool) else repr(value)
     return text if len(text) <= 40 else f"{text[:40]}…"

@@ -45,23 +45,26 @@ def decode_text(data: bytes) -> str:
     for magic, reason in _OTHER_FILES:
         if data.startswith(magic):
             raise SavedTextError(reason)
-    mark, encoding = _encoding(data)
+    mark, encoding = _detect_encoding(data)
     data = data[len(mark) :]
     try:
         text = data.decode(encoding)
     except UnicodeDecodeError as error:
-        before = _with_newlines(data[: error.start].decode(encoding))
-        raise SavedTextError(_undecodable(data, encoding, error), *place(before)) from error
-    text = _with_newlines(text)
+        before = _normalize_newlines(data[: error.start].decode(encoding))
+        raise SavedTextError(
+            _decode_error_message(data, encoding, error), *line_and_column(before)
+        ) from error
+    text = _normalize_newlines(text)
     if "\0" in text:
         raise SavedTextError(
-            "the file is not text: it contains a null byte", *place(text[: text.index("\0")])
+            "the file is not text: it contains a null byte",
+            *line_and_column(text[: text.index("\0")]),
         )
     fenced = _FENCED.match(text)
     return text if fenced is None else f"{fenced[1]}\n{fenced[2]}"
 
 
-def tidy_lines(text: str) -> str:
+def strip_lines(text: str) -> str:
     """Strips whitespace from both ends of each line, and removes leading and trailing blank lines.
 
     Used for formats that are compared byte for byte, such as receipts and checkpoints.
@@ -70,12 +73,12 @@ def tidy_lines(text: str) -> str:
     return f"{lines}\n" if lines else ""
 
 
-def place(before: str) -> tuple[int, int]:
+def line_and_column(before: str) -> tuple[int, int]:
     """Returns the 1-based line and column of the character that follows the text `before`."""
     return before.count("\n") + 1, len(before) - (before.rfind("\n") + 1) + 1
 
 
-def _encoding(data: bytes) -> tuple[bytes, str]:
+def _detect_encoding(data: bytes) -> tuple[bytes, str]:
     """Detects the encoding and returns the byte-order mark and the codec name."""
     for mark, encoding in _MARKS:
         if data.startswith(mark):
@@ -86,7 +89,7 @@ def _encoding(data: bytes) -> tuple[bytes, str]:
     return b"", "utf-8"
 
 
-def _undecodable(data: bytes, encoding: str, error: UnicodeDecodeError) -> str:
+def _decode_error_message(data: bytes, encoding: str, error: UnicodeDecodeError) -> str:
     if encoding != "utf-8":
         return f"invalid {encoding.upper()}: the file is truncated or corrupt"
     return (
@@ -95,5 +98,5 @@ def _undecodable(data: bytes, encoding: str, error: UnicodeDecodeError) -> str:
     )
 
 
-def _with_newlines(text: str) -> str:
+def _normalize_newlines(text: str) -> str:
     return _LINE_END.sub("\n", text)

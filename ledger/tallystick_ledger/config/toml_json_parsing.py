@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from difflib import get_close_matches
 from typing import Any, Final, NoReturn
 
-from tallystick_ledger.config.text_files import place
+from tallystick_ledger.config.text_files import line_and_column
 from tallystick_ledger.errors import SavedTextError
 
 Keys = tuple[str | int, ...]
@@ -68,7 +68,7 @@ def parse_toml(text: str, *, parse_float: Callable[[str], Any] | None = None) ->
     except tomllib.TOMLDecodeError as error:
         found = _TOML_PLACE.fullmatch(str(error))
         message = found[1] if found else str(error)
-        spot = (int(found[2]), int(found[3])) if found and found[2] else place(text[:-1])
+        spot = (int(found[2]), int(found[3])) if found and found[2] else line_and_column(text[:-1])
         rest = text.split("\n")[spot[0] - 1][spot[1] - 1 :]
         reason = _paste_error_hint(rest) or _toml_reason(message)
         raise SavedTextError(reason, spot[0], 0 if reason is _DUPLICATE_KEY else spot[1]) from error
@@ -92,11 +92,11 @@ def parse_json(
         value = json.loads(
             text,
             parse_float=parse_float,
-            parse_constant=lambda name: _no_constant(text, name),
-            object_pairs_hook=lambda pairs: _object(text, pairs),
+            parse_constant=lambda name: _reject_constant(text, name),
+            object_pairs_hook=lambda pairs: _build_object(text, pairs),
         )
     except json.JSONDecodeError as error:
-        spot = place(text[: min(error.pos, len(text.rstrip()))])
+        spot = line_and_column(text[: min(error.pos, len(text.rstrip()))])
         raise SavedTextError(_json_reason(text, error), *spot) from error
     except SavedTextError:
         raise
@@ -105,7 +105,7 @@ def parse_json(
     half = next((each for each in _JSON_ESCAPE.finditer(text) if each[1]), None)
     if half is not None:
         raise SavedTextError(
-            f"invalid escape {half[0]}: unpaired surrogate", *place(text[: half.start()])
+            f"invalid escape {half[0]}: unpaired surrogate", *line_and_column(text[: half.start()])
         )
     return value
 
@@ -176,21 +176,23 @@ def _limit_reason(error: Exception) -> str:
     return "a number in the file has too many digits"
 
 
-def _no_constant(text: str, name: str) -> NoReturn:
+def _reject_constant(text: str, name: str) -> NoReturn:
     tokens = (each for each in _JSON_TOKEN.finditer(text) if each[0] in _CONSTANTS)
     found = next(tokens, None)
-    spot = place(text[: found.start()]) if found else (0, 0)
+    spot = line_and_column(text[: found.start()]) if found else (0, 0)
     raise SavedTextError(f"invalid number {name}; use a finite number or null", *spot)
 
 
-def _object(text: str, pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+def _build_object(text: str, pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     made = dict(pairs)
     if len(made) == len(pairs):
         return made
     seen: set[Keys] = set()
     for keys, offset in _json_keys(text):
         if keys in seen:
-            raise SavedTextError(f"{_written(keys)}: {_DUPLICATE_KEY}", *place(text[:offset]))
+            raise SavedTextError(
+                f"{_format_key_path(keys)}: {_DUPLICATE_KEY}", *line_and_column(text[:offset])
+            )
         seen.add(keys)
     raise SavedTextError("duplicate JSON key")
 
@@ -205,14 +207,14 @@ def _json_keys(text: str) -> Iterator[tuple[Keys, int]]:
             above.append("")
         elif word == "[":
             above.append(0)
-            yield tuple(above), _after_space(text, match.end())
+            yield tuple(above), _skip_whitespace(text, match.end())
         elif word in {"}", "]"}:
             if not above:
                 return
             above.pop()
         elif above and word == "," and isinstance(above[-1], int):
             above[-1] += 1
-            yield tuple(above), _after_space(text, match.end())
+            yield tuple(above), _skip_whitespace(text, match.end())
         elif above and isinstance(above[-1], str) and previous in {"{", ","}:
             if not word.startswith('"'):
                 return
@@ -221,7 +223,7 @@ def _json_keys(text: str) -> Iterator[tuple[Keys, int]]:
         previous = word
 
 
-def _after_space(text: str, offset: int) -> int:
+def _skip_whitespace(text: str, offset: int) -> int:
     space = _SPACE.match(text, offset)
     return space.end() if space else offset
 
@@ -235,7 +237,7 @@ def _toml_keys(text: str) -> Iterator[tuple[Keys, int]]:
     for match in _TOML_HEAD.finditer(text):
         head = match[1]
         try:
-            found = _way(tomllib.loads(head if head.startswith("[") else f"{head}0"))
+            found = _table_path(tomllib.loads(head if head.startswith("[") else f"{head}0"))
         except tomllib.TOMLDecodeError:
             continue  # inside a multi-line string or array
         if head.startswith("["):
@@ -243,7 +245,7 @@ def _toml_keys(text: str) -> Iterator[tuple[Keys, int]]:
         yield found if head.startswith("[") else section + found, match.start(1)
 
 
-def _way(tables: Any) -> Keys:  # noqa: ANN401 - what tomllib makes of one line
+def _table_path(tables: Any) -> Keys:  # noqa: ANN401 - what tomllib makes of one line
     way: Keys = ()
     while isinstance(tables, dict) and tables:
         ((key, tables),) = tables.items()
@@ -251,7 +253,7 @@ def _way(tables: Any) -> Keys:  # noqa: ANN401 - what tomllib makes of one line
     return way
 
 
-def _written(keys: Keys) -> str:
+def _format_key_path(keys: Keys) -> str:
     parts = (f"[{key}]" if isinstance(key, int) else f".{key}" for key in keys)
     return "".join(parts).removeprefix(".")
 
@@ -267,7 +269,7 @@ def _error_at(
     words = tuple(map(str, keys))
     known = (words[:count] for count in range(len(words), 0, -1) if words[:count] in places)
     deepest = next(known, None)
-    line, column = (0, 0) if deepest is None else place(text[: places[deepest]])
+    line, column = (0, 0) if deepest is None else line_and_column(text[: places[deepest]])
     return SavedTextError(
-        f"{_written(keys) or 'the file'} {reason}", line, column if with_column else 0
+        f"{_format_key_path(keys) or 'the file'} {reason}", line, column if with_column else 0
     )

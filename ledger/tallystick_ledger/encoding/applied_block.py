@@ -68,7 +68,7 @@ class AppliedRows:
         results = bytearray(RESULT_BYTES * count)
         starts = range(0, len(self.sparse_results), SPARSE.size)
         start, end = (
-            bisect_left(starts, index, key=lambda start: _u32(self.sparse_results, start))
+            bisect_left(starts, index, key=lambda start: _read_u32(self.sparse_results, start))
             for index in (first_record, first_record + count)
         )
         mine = self.sparse_results[start * SPARSE.size : end * SPARSE.size]
@@ -85,14 +85,14 @@ class AppliedRows:
         end = self._effect_ends[envelope]
         numbers = range(end - self.effect_counts[envelope], end)
         first = bisect_left(
-            numbers, index, key=lambda number: _u32(self.effects, number * EFFECT_BYTES + 4)
+            numbers, index, key=lambda number: _read_u32(self.effects, number * EFFECT_BYTES + 4)
         )
         for number in numbers[first:]:
             effect = self.effects[number * EFFECT_BYTES : (number + 1) * EFFECT_BYTES]
-            if _u32(effect, 4) != index:
+            if _read_u32(effect, 4) != index:
                 return
             yield effect
 
 
-def _u32(data: bytes, offset: int) -> int:
+def _read_u32(data: bytes, offset: int) -> int:
     return int.from_bytes(data[offset : offset + 4], "little")

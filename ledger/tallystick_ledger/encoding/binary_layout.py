@@ -70,19 +70,19 @@ def packed_at(start: int, item: "type[Packed]") -> Field:
 
 
 def u8_at(start: int, values: Values | None = None) -> Field:
-    return _number_at(start, 1, values)
+    return _integer_field(start, 1, values)
 
 
 def u16_at(start: int, values: Values | None = None) -> Field:
-    return _number_at(start, 2, values)
+    return _integer_field(start, 2, values)
 
 
 def u32_at(start: int) -> Field:
-    return _number_at(start, 4)
+    return _integer_field(start, 4)
 
 
 def u64_at(start: int) -> Field:
-    return _number_at(start, 8)
+    return _integer_field(start, 8)
 
 
 def u128_at(start: int) -> Field:
@@ -99,7 +99,7 @@ def id_at(start: int) -> Field:
 
 def ids_at(start: int, most: int) -> Field:
     """Declares a zero-padded array field that holds a maximum of `most` non-zero ids."""
-    return Field(start, ID_BYTES * most, ID_BYTES, pack=b"".join, unpack=_ids)
+    return Field(start, ID_BYTES * most, ID_BYTES, pack=b"".join, unpack=_split_ids)
 
 
 def items_at(start: int, most: int, item: "type[Packed]") -> Field:
@@ -238,12 +238,12 @@ class Packed:
         return cls(**{name: values[name] for name in cls.__match_args__})
 
 
-def _number_at(start: int, size: int, values: Values | None = None) -> Field:
-    unpack = None if values is None else _reader(values)
+def _integer_field(start: int, size: int, values: Values | None = None) -> Field:
+    unpack = None if values is None else _enum_decoder(values)
     return Field(start, size, is_number=True, values=values, unpack=unpack)
 
 
-def _reader(values: Values) -> Callable[[int], int]:
+def _enum_decoder(values: Values) -> Callable[[int], int]:
     """Returns a decoder for an enum or flag type that rejects unknown values."""
     if not issubclass(values, IntFlag):
         return values
@@ -257,7 +257,7 @@ def _reader(values: Values) -> Callable[[int], int]:
     return read
 
 
-def _ids(data: bytes) -> tuple[bytes, ...]:
+def _split_ids(data: bytes) -> tuple[bytes, ...]:
     return tuple(_split(data, ID_BYTES))
 
 

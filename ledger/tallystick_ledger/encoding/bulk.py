@@ -52,7 +52,9 @@ def transfers(
         FieldError: The columns differ in length, or a value is out of range.
         RecordError: ZERO_AMOUNT, SELF_TRANSFER, or BAD_FIELD for `unique` without a reference.
     """
-    grid = _Grid.with_nonces(Kind.TRANSFER, Flags.UNIQUE if unique else Flags.NONE, 0, nonces)
+    grid = _RecordBuffer.with_nonces(
+        Kind.TRANSFER, Flags.UNIQUE if unique else Flags.NONE, 0, nonces
+    )
     grid.put_ids(1, "debits", debits)
     grid.put_ids(3, "credits", credits)
     grid.put_u128(5, "amounts", amounts)
@@ -88,7 +90,7 @@ def reserves(
         RecordError: ZERO_AMOUNT, SELF_TRANSFER, or BAD_FIELD for `unique` without a reference.
     """
     flags = Flags.UNIQUE if unique else Flags.NONE
-    grid = _Grid.with_nonces(Kind.RESERVE, flags, ReserveMode.FLAT, nonces)
+    grid = _RecordBuffer.with_nonces(Kind.RESERVE, flags, ReserveMode.FLAT, nonces)
     grid.put_ids(1, "payers", payers)
     grid.put_ids(3, "payees", payees)
     grid.put_u128(5, "maxima", maxima)
@@ -121,7 +123,9 @@ def captures(
         FieldError: The columns differ in length, or a value is out of range.
         RecordError: ZERO_AMOUNT.
     """
-    grid = _Grid.with_nonces(Kind.CAPTURE, Flags.FINAL if final else Flags.NONE, source, nonces)
+    grid = _RecordBuffer.with_nonces(
+        Kind.CAPTURE, Flags.FINAL if final else Flags.NONE, source, nonces
+    )
     grid.put_ids(1, "holds", holds)
     grid.put_u128(3, "amounts", amounts, may_be_zero=final)
     if occurred_at_ns is not None:
@@ -142,7 +146,9 @@ def vouchers(channels: bytes, cumulatives: Numbers, commitments: bytes, signatur
         FieldError: The columns differ in length, or a value is out of range.
         RecordError: ZERO_AMOUNT.
     """
-    grid = _Grid(Kind.VOUCHER, Flags.NONE, 0, _count_of("channels", channels, limits.ID_BYTES))
+    grid = _RecordBuffer(
+        Kind.VOUCHER, Flags.NONE, 0, _item_count("channels", channels, limits.ID_BYTES)
+    )
     grid.put_ids(1, "channels", channels)
     grid.put_u128(3, "cumulatives", cumulatives)
     grid.put_bytes(5, "commitments", commitments, limits.COMMITMENT_BYTES)
@@ -150,7 +156,7 @@ def vouchers(channels: bytes, cumulatives: Numbers, commitments: bytes, signatur
     return grid.data()
 
 
-class _Grid:
+class _RecordBuffer:
     """A buffer of records that is filled one column of 64-bit words at a time."""
 
     __slots__ = ("_buffer", "_count", "_words")
@@ -165,7 +171,7 @@ class _Grid:
     @classmethod
     def with_nonces(cls, kind: Kind, flags: Flags, subtype: int, nonces: bytes) -> Self:
         """Creates a buffer with one record per nonce and fills in the nonces."""
-        grid = cls(kind, flags, subtype, _count_of("nonces", nonces, limits.NONCE_BYTES))
+        grid = cls(kind, flags, subtype, _item_count("nonces", nonces, limits.NONCE_BYTES))
         _refuse_zero_ids(nonces, FieldError("a nonce must not be all zero"))
         grid.put_ids(_NONCE_WORD, "nonces", nonces)
         return grid
@@ -198,7 +204,7 @@ class _Grid:
 
     def put_u64(self, word: int, name: str, values: Numbers) -> None:
         self._require_count(name, values)
-        self._put_column(word, _words_of(name, values))
+        self._put_column(word, _to_u64_words(name, values))
 
     def put_u128(self, word: int, name: str, values: Numbers, *, may_be_zero: bool = False) -> None:
         """Writes one 128-bit amount into each record, rejecting zero unless allowed."""
@@ -206,11 +212,11 @@ class _Grid:
         if not may_be_zero and 0 in values:
             raise RecordError(Code.ZERO_AMOUNT, f"{name}: amounts must not be zero")
         try:
-            halves = _halves(values)
+            halves = _split_u128(values)
         except TypeError as error:
             raise FieldError(f"{name}: all values must be integers") from error
         for place, half in enumerate(halves):
-            self._put_column(word + place, _words_of(name, half))
+            self._put_column(word + place, _to_u64_words(name, half))
 
     def _require_count(self, name: str, values: Numbers) -> None:
         if len(values) != self._count:
@@ -223,7 +229,7 @@ class _Grid:
             self._words[word::_WORDS] = column
 
 
-def _count_of(name: str, data: bytes, size: int) -> int:
+def _item_count(name: str, data: bytes, size: int) -> int:
     """Returns the number of `size`-byte items in `data`, rejecting a partial item."""
     count, odd = divmod(len(data), size)
     if odd:
@@ -231,7 +237,7 @@ def _count_of(name: str, data: bytes, size: int) -> int:
     return count
 
 
-def _halves(values: Numbers) -> tuple[Numbers, ...]:
+def _split_u128(values: Numbers) -> tuple[Numbers, ...]:
     """Splits 128-bit values into a low and a high 64-bit column. The high column is omitted if it
     is all zeros.
     """
@@ -241,7 +247,7 @@ def _halves(values: Numbers) -> tuple[Numbers, ...]:
     return [lower for _, lower in pairs], [upper for upper, _ in pairs]
 
 
-def _words_of(name: str, values: Numbers) -> memoryview:
+def _to_u64_words(name: str, values: Numbers) -> memoryview:
     """Returns the values as little-endian 64-bit words."""
     if isinstance(values, array) and values.typecode == "Q" and _IS_LITTLE_ENDIAN:
         return memoryview(values)

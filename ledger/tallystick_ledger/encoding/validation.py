@@ -175,7 +175,7 @@ def check_content(envelope: Envelope, ledger_id: LedgerId) -> None:
             "header",
         )
     envelope.check_cont_hashes()
-    proving = [head for head in envelope.heads() if _must_prove(head)]
+    proving = [head for head in envelope.heads() if _needs_key_proof(head)]
     for head in proving:
         key = bytes(head.data[_KEY_RANGE])
         if not keys.is_acceptable_key(key):
@@ -186,7 +186,7 @@ def check_content(envelope: Envelope, ledger_id: LedgerId) -> None:
         _check_possession(head, ledger_id)
 
 
-def _must_prove(head: HeadView) -> bool:
+def _needs_key_proof(head: HeadView) -> bool:
     """Returns whether a record registers a key and so needs a proof of possession."""
     if head.kind == Kind.KEY:
         return head.data[_KEY_OPERATION_OFFSET] in _PROVING_OPERATIONS

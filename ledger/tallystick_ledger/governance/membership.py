@@ -112,11 +112,11 @@ class Membership:
             raise FieldError(f"too many nodes: a ledger can have at most {MAX_LIVING_NODES}")
         number = max(row.number for row in found)
         steps = tuple(step for row in found for step in row.steps(number + 1))
-        membership = cls._of(map(Member.from_row, found), number, steps)
+        membership = cls._from_nodes(map(Member.from_row, found), number, steps)
         return replace(membership, rows=rows, proposed_at=max(row.ordered_at for row in found))
 
     @classmethod
-    def _of(cls, nodes: Iterable[Member], number: int, steps: tuple[Members, ...]) -> Self:
+    def _from_nodes(cls, nodes: Iterable[Member], number: int, steps: tuple[Members, ...]) -> Self:
         all_nodes = {node.raft_id: node for node in nodes}
         invited, gone = (
             {raft_id: node for raft_id, node in all_nodes.items() if node.role is role}
@@ -142,7 +142,7 @@ class Membership:
             )
         others = self.others(record.raft_id).values()
         node = Member.of(record.raft_id, record.keys, record.role)
-        return self._of((*others, *self.gone.values(), node), record.number, ())
+        return self._from_nodes((*others, *self.gone.values(), node), record.number, ())
 
     @property
     def table(self) -> bytes:

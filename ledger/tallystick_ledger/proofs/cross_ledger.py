@@ -125,7 +125,7 @@ def check_crossing(capture: SignedReceipt, transfer: SignedReceipt) -> Crossing:
     record, paying = _record(capture), _record(transfer)
     if not isinstance(record, Capture) or record.destination is None:
         raise ProofError(f"record {capture.sequence} is not a cross-ledger capture")
-    charged, ledger_id = _charged(capture, record), ledger_of(transfer)
+    charged, ledger_id = _extract_payer_side(capture, record), ledger_of(transfer)
     if not record.destination.is_on(ledger_id):
         raise ProofError(
             f"the payment is for ledger {record.destination.ledger.hex()}…, but the other receipt "
@@ -182,7 +182,7 @@ def _record(receipt: SignedReceipt) -> Record | Raw:
         raise ProofError(f"failed to decode record {receipt.sequence}: {error}") from error
 
 
-def _charged(receipt: SignedReceipt, capture: Capture) -> Half:
+def _extract_payer_side(receipt: SignedReceipt, capture: Capture) -> Half:
     """Extracts the payer's side of a cross-ledger payment from the receipt of a successful final
     capture.
 

@@ -216,11 +216,11 @@ def verify_consistency(
     path = [old_root, *proof] if old_size.bit_count() == 1 else list(proof)
     if not path:
         raise ProofError("the consistency proof is empty")
-    if _climb(old_size, new_size, path) != (old_root, new_root):
+    if _compute_roots(old_size, new_size, path) != (old_root, new_root):
         raise ProofError("the consistency proof does not match the Merkle roots")
 
 
-def _climb(old_size: int, new_size: int, path: Sequence[bytes]) -> tuple[bytes, bytes]:
+def _compute_roots(old_size: int, new_size: int, path: Sequence[bytes]) -> tuple[bytes, bytes]:
     """Computes the old and new roots from a consistency proof."""
     position, last = old_size - 1, new_size - 1
     while position & 1:

@@ -78,7 +78,7 @@ def _root_of_range(read: ReadHashes, start: int, end: int) -> bytes:
     roots = []
     while start < end:
         count = merkle.left_size(end - start + 1)  # the largest power of two that fits
-        roots.append(_root_of_full(read, start, count))
+        roots.append(_perfect_subtree_root(read, start, count))
         start += count
     value = roots.pop()
     while roots:
@@ -86,7 +86,7 @@ def _root_of_range(read: ReadHashes, start: int, end: int) -> bytes:
     return value
 
 
-def _root_of_full(read: ReadHashes, start: int, count: int) -> bytes:
+def _perfect_subtree_root(read: ReadHashes, start: int, count: int) -> bytes:
     """Returns the root of the perfect subtree of `count` leaves that begins at `start`."""
     level, bits = divmod(count.bit_length() - 1, LEVEL_BITS)
     return merkle.root_of_full(read(level, start >> (LEVEL_BITS * level), 1 << bits))

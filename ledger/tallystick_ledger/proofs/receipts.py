@@ -163,11 +163,12 @@ class SignedReceipt:
                 "`extra` and `index`"
             )
         extra, index = (
-            _value(line, name) for line, name in zip(lines[1:3], ("extra", "index"), strict=True)
+            _parse_line_value(line, name)
+            for line, name in zip(lines[1:3], ("extra", "index"), strict=True)
         )
         try:
             receipt = cls._read(
-                _Bytes(base64.b64decode(extra, validate=True)),
+                _ByteReader(base64.b64decode(extra, validate=True)),
                 int(index),
                 tuple(base64.b64decode(line, validate=True) for line in lines[3:]),
                 Note.parse(note),
@@ -181,7 +182,7 @@ class SignedReceipt:
         return receipt
 
     @classmethod
-    def _read(cls, extra: "_Bytes", leaf_index: int, log_path: Path, checkpoint: Note) -> Self:
+    def _read(cls, extra: "_ByteReader", leaf_index: int, log_path: Path, checkpoint: Note) -> Self:
         magic, version, cont_count, record_index, shown, effect_count = _EXTRA.unpack(
             extra.take(_EXTRA.size)
         )
@@ -197,9 +198,9 @@ class SignedReceipt:
         record_path = extra.path(steps)
         result, result_path = extra.take(limits.RESULT_BYTES), extra.path(steps)
         effects = tuple(extra.effect(effect_count) for _ in range(shown))
-        if extra.left:
+        if extra.remaining:
             raise ProofError(
-                f"invalid receipt: {extra.left} unexpected bytes after the last effect"
+                f"invalid receipt: {extra.remaining} unexpected bytes after the last effect"
             )
         return cls(
             leaf,
@@ -251,7 +252,7 @@ class SignedReceipt:
         if not keys.is_valid_signature(header.signer, signed, self.leaf.signature):
             raise ProofError("the envelope's signature is invalid")
         head, conts = self.record[: limits.RECORD_BYTES], self.record[limits.RECORD_BYTES :]
-        self._prove(head, self.record_path, header.records_root)
+        self._verify_inclusion(head, self.record_path, header.records_root)
         if int.from_bytes(head[:2], "little") == Kind.CONT:
             raise ProofError(
                 "the receipt is for a continuation (CONT) record instead of the head record that "
@@ -263,7 +264,7 @@ class SignedReceipt:
             raise ProofError("the receipt's CONT records do not match the hash in the record")
 
     def _check_outcome(self) -> None:
-        self._prove(self.result, self.result_path, self.leaf.results_root)
+        self._verify_inclusion(self.result, self.result_path, self.leaf.results_root)
         # Nothing else ties the count to the leaf when no effect is shown.
         if (self.effect_count == 0) != (self.leaf.effects_root == merkle.EMPTY_ROOT):
             raise ProofError(
@@ -285,12 +286,12 @@ class SignedReceipt:
                 self.leaf.effects_root,
             )
 
-    def _prove(self, data: bytes, path: Path, root: bytes) -> None:
+    def _verify_inclusion(self, data: bytes, path: Path, root: bytes) -> None:
         leaf_hash = merkle.leaf_hash(data)
         merkle.verify_inclusion(leaf_hash, self.record_index, self.leaf.record_count, path, root)
 
 
-class _Bytes:
+class _ByteReader:
     """A sequential reader for the binary `extra` data of a receipt."""
 
     def __init__(self, data: bytes) -> None:
@@ -298,12 +299,12 @@ class _Bytes:
         self._at = 0
 
     @property
-    def left(self) -> int:
+    def remaining(self) -> int:
         return len(self._data) - self._at
 
     def take(self, count: int) -> bytes:
         """Reads the next `count` bytes, raising `ProofError` if too few remain."""
-        if count > self.left:
+        if count > self.remaining:
             raise ProofError("invalid receipt: its `extra` line is truncated")
         self._at += count
         return self._data[self._at - count : self._at]
@@ -317,7 +318,7 @@ class _Bytes:
         return ProvedEffect(position, data, self.path(merkle.path_length(position, effect_count)))
 
 
-def _value(line: str, name: str) -> str:
+def _parse_line_value(line: str, name: str) -> str:
     """Returns the value of a `name value` line.
 
     Raises:

@@ -65,12 +65,12 @@ class NoteKey:
 
     @property
     def key_id(self) -> bytes:
-        hashed = self.name.encode() + b"\n" + self._typed()
+        hashed = self.name.encode() + b"\n" + self._type_prefixed_key()
         return hashlib.sha256(hashed).digest()[:_KEY_ID_BYTES]
 
     def encode(self) -> str:
         """Returns the verifier key string, `name+id+base64`."""
-        return f"{self.name}+{self.key_id.hex()}+{to_base64(self._typed())}"
+        return f"{self.name}+{self.key_id.hex()}+{to_base64(self._type_prefixed_key())}"
 
     @classmethod
     def parse(cls, text: str) -> Self:
@@ -78,7 +78,7 @@ class NoteKey:
         name, *rest = text.split("+", 2)
         if len(rest) != 2:
             raise ProofError(f"invalid verifier key {text!r}: expected name+id+key")
-        typed = _decoded(rest[1])
+        typed = _decode_base64(rest[1])
         try:
             key = cls(name, KeyType(typed[0]), PublicKey(typed[1:]))
         except (IndexError, ValueError) as error:
@@ -101,10 +101,10 @@ class NoteKey:
         stamp = b""
         if self.key_type is KeyType.COSIGNATURE:
             stamp = time_s.to_bytes(_TIME_BYTES, "big")
-        signature = signing_key.sign(_signed(text, stamp))
+        signature = signing_key.sign(_signing_input(text, stamp))
         return NoteSignature(self.name, self.key_id, stamp + signature)
 
-    def _typed(self) -> bytes:
+    def _type_prefixed_key(self) -> bytes:
         return bytes([self.key_type]) + self.public_key
 
 
@@ -189,10 +189,10 @@ def _is_signed(text: str, key: NoteKey, blob: bytes) -> bool:
     stamp, signature = blob[:stamp_bytes], blob[stamp_bytes:]
     if len(signature) != limits.SIGNATURE_BYTES or int.from_bytes(stamp, "big") > _MAX_TIME_S:
         return False
-    return keys.is_valid_signature(key.public_key, _signed(text, stamp), signature)
+    return keys.is_valid_signature(key.public_key, _signing_input(text, stamp), signature)
 
 
-def _signed(text: str, stamp: bytes) -> bytes:
+def _signing_input(text: str, stamp: bytes) -> bytes:
     """Returns the message that a signature or timestamped cosignature covers."""
     if not stamp:
         return text.encode()
@@ -203,7 +203,7 @@ def _parse_line(line: str) -> NoteSignature:
     name, separator, encoded = line.removeprefix(_DASH).partition(" ")
     if not line.startswith(_DASH) or not separator or not _is_name(name):
         raise ProofError(f"invalid signature line: {line[:80]!r}")
-    blob = _decoded(encoded)
+    blob = _decode_base64(encoded)
     if len(blob) <= _KEY_ID_BYTES:
         raise ProofError(f"truncated signature from {name}")
     return NoteSignature(name, blob[:_KEY_ID_BYTES], blob[_KEY_ID_BYTES:])
@@ -223,7 +223,7 @@ def to_base64(data: bytes) -> str:
     return base64.b64encode(data).decode()
 
 
-def _decoded(text: str) -> bytes:
+def _decode_base64(text: str) -> bytes:
     """Decodes base64, raising `ProofError` if it is invalid or not canonical."""
     try:
         data = base64.b64decode(text, validate=True)

@@ -62,15 +62,15 @@ class Head(Layout):
         self.whole: Final = Layout(limits.RECORD_BYTES, **_BEFORE, **fields, **behind)
         self.nonce_bytes: Final = limits.NONCE_BYTES if behind else 0
         own = HEAD.size, limits.RECORD_BYTES - self.nonce_bytes
-        self.reserved: Final = _within(self.gaps, *own)
+        self.reserved: Final = _clip_ranges(self.gaps, *own)
         hash_start, hash_end = CONT_HASH_RANGE
         self.reserved_with_conts: Final = (
-            *_within(self.gaps, own[0], hash_start),
-            *_within(self.gaps, hash_end, own[1]),
+            *_clip_ranges(self.gaps, own[0], hash_start),
+            *_clip_ranges(self.gaps, hash_end, own[1]),
         )
 
 
-def _within(ranges: Ranges, first: int, last: int) -> Ranges:
+def _clip_ranges(ranges: Ranges, first: int, last: int) -> Ranges:
     """Clips byte ranges to the interval from `first` to `last`."""
     cut = ((max(start, first), min(end, last)) for start, end in ranges)
     return tuple((start, end) for start, end in cut if start < end)
@@ -173,7 +173,7 @@ class Record:
             RecordError: The record is invalid. `code` is the result that the kernel would return.
             FieldError: The length or record kind is wrong.
         """
-        return cls._of(data, check_head(cls, data))
+        return cls._from_parts(data, check_head(cls, data))
 
     def check_rules(self, version: int) -> None:
         """Raises `RecordError` if the record is not valid under the given rules version."""
@@ -196,7 +196,7 @@ class Record:
         return self.LAYOUT.values_of(self)
 
     @classmethod
-    def _of(cls, head: BytesLike, flags: int, **content: object) -> Self:
+    def _from_parts(cls, head: BytesLike, flags: int, **content: object) -> Self:
         """Creates a record from its first 128 bytes, its flags and the fields of its CONT records.
 
         Raises:

@@ -182,7 +182,7 @@ class Reprice(Record):
     def decode(cls, data: BytesLike) -> Self:
         head, flags, content = continuation_records.read(cls, data, range(1, MAX_REPRICE_CONTS + 1))
         usage = ServedUsage.decode(content, _TERMS.size)
-        return cls._of(head, flags, usage=usage, **_TERMS.read(content[: _TERMS.size]))
+        return cls._from_parts(head, flags, usage=usage, **_TERMS.read(content[: _TERMS.size]))
 
     @classmethod
     def of_head(cls, head: BytesLike) -> Self:
@@ -192,4 +192,4 @@ class Reprice(Record):
         Raises:
             RecordError: A field of the head is invalid.
         """
-        return cls._of(head, Flags.NONE, card=NO_ID, model=NO_ID, usage=ServedUsage())
+        return cls._from_parts(head, Flags.NONE, card=NO_ID, model=NO_ID, usage=ServedUsage())

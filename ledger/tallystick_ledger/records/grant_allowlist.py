@@ -52,7 +52,7 @@ class List(Record):
     @property
     def record_count(self) -> int:
         """The number of 128-byte records in the encoding, including CONT records."""
-        return 1 + _conts(len(self.ids))
+        return 1 + _cont_count(len(self.ids))
 
     @property
     def count(self) -> int:
@@ -69,7 +69,7 @@ class List(Record):
         (count,) = cls.LAYOUT.unpack(head)
         _require_count(count)
         require(
-            cont_count == _conts(count),
+            cont_count == _cont_count(count),
             Code.CONT_NOT_ALLOWED,
             f"wrong number of CONT records for the list's length: {cont_count}",
         )
@@ -88,5 +88,5 @@ def _require_count(count: int) -> None:
     )
 
 
-def _conts(count: int) -> int:
+def _cont_count(count: int) -> int:
     return continuation_records.cont_count(limits.ID_BYTES * count)

@@ -157,7 +157,9 @@ class Reserve(Record):
                 content[:terms_end], is_quote=is_quote, is_mandated=is_mandated
             )
         quote = decode_named(content[terms_end:], NO_ID if terms is None else terms.quote)
-        return cls._of(_without_hash(head) if content else head, flags, terms=terms, quote=quote)
+        return cls._from_parts(
+            _without_hash(head) if content else head, flags, terms=terms, quote=quote
+        )
 
 
 @dataclass(frozen=True, slots=True)
@@ -287,7 +289,7 @@ class Capture(Record):
         head, flags, content = _read_capture(data)
         usage = ServedUsage.decode(content) if content else None
         head = _without_hash(head) if content else head
-        return cls._of(head, flags, final=bool(flags & Flags.FINAL), usage=usage)
+        return cls._from_parts(head, flags, final=bool(flags & Flags.FINAL), usage=usage)
 
 
 @dataclass(frozen=True, slots=True)

@@ -82,7 +82,7 @@ class Mandate(Record):
             Code.BAD_FIELD,
             "the mandate's CONT record must contain a rate card id",
         )
-        return cls._of(head, flags, card=card)
+        return cls._from_parts(head, flags, card=card)
 
 
 @dataclass(frozen=True, slots=True)

@@ -203,7 +203,7 @@ class Node(Record):
     @property
     def record_count(self) -> int:
         """The number of 128-byte records in the encoding, including CONT records."""
-        return 1 + _conts(self.operation)
+        return 1 + _cont_count(self.operation)
 
     def encode(self, nonce: bytes = b"") -> bytes:
         return continuation_records.join(
@@ -216,7 +216,7 @@ class Node(Record):
         _, cont_count = check_kind_and_flags(cls, head)
         number, role, raft_id = cls.LAYOUT.unpack(head)
         operation = enum_field(NodeOperation, number)
-        conts = _conts(operation)
+        conts = _cont_count(operation)
         require(
             cont_count == conts,
             Code.CONT_NOT_ALLOWED,
@@ -227,7 +227,7 @@ class Node(Record):
         return cls(operation, raft_id, named, NodeDetails.decode(content) if conts else None)
 
 
-def _conts(operation: NodeOperation) -> int:
+def _cont_count(operation: NodeOperation) -> int:
     return (
         continuation_records.cont_count(NodeDetails.LAYOUT.size)
         if operation in _WITH_DETAILS

@@ -111,10 +111,10 @@ class Meter(Record):
     @property
     def record_count(self) -> int:
         """The number of 128-byte records in the encoding, including CONT records."""
-        return 1 + self._usage_conts + (0 if self.quote is None else self.quote.cont_count)
+        return 1 + self._usage_cont_count + (0 if self.quote is None else self.quote.cont_count)
 
     @property
-    def _usage_conts(self) -> int:
+    def _usage_cont_count(self) -> int:
         return continuation_records.cont_count(
             _TERMS.size + ServedUsage.size_of(len(self.usage.lines))
         )
@@ -122,7 +122,7 @@ class Meter(Record):
     def encode(self, nonce: bytes = b"") -> bytes:
         content = _TERMS.write(self) + self.usage.encode()
         if self.quote is not None:
-            content = content.ljust(self._usage_conts * limits.CONT_PAYLOAD_BYTES, b"\0")
+            content = content.ljust(self._usage_cont_count * limits.CONT_PAYLOAD_BYTES, b"\0")
             content += self.quote.encode()
         return continuation_records.join(self, content, nonce)
 
@@ -138,7 +138,9 @@ class Meter(Record):
         usage = ServedUsage.decode(content[:end], _TERMS.size)
         require(priced_by <= 1, Code.BAD_FIELD, "invalid by_quote field: expected 0 or 1")
         quote = decode_named(content[end:], content[: limits.ID_BYTES])
-        return cls._of(head, flags, usage=usage, quote=quote, **_TERMS.read(content[: _TERMS.size]))
+        return cls._from_parts(
+            head, flags, usage=usage, quote=quote, **_TERMS.read(content[: _TERMS.size])
+        )
 
     @classmethod
     def of_head(cls, head: BytesLike) -> Self:
@@ -149,4 +151,4 @@ class Meter(Record):
             RecordError: A field of the head is invalid.
         """
         _, flags, _ = HEAD.unpack_from(head)
-        return cls._of(head, flags, usage=ServedUsage(), **_TERMS.read(bytes(_TERMS.size)))
+        return cls._from_parts(head, flags, usage=ServedUsage(), **_TERMS.read(bytes(_TERMS.size)))

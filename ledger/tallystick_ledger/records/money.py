@@ -134,4 +134,4 @@ class Transfer(Record):
     @classmethod
     def decode(cls, data: BytesLike) -> Self:
         head, flags, content = continuation_records.read(cls, data, (0, EXCHANGE_CONTS))
-        return cls._of(head, flags, exchange=Exchange.decode(content) if content else None)
+        return cls._from_parts(head, flags, exchange=Exchange.decode(content) if content else None)

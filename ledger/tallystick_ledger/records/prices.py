@@ -91,7 +91,7 @@ class Card(Record):
     @property
     def record_count(self) -> int:
         """The number of 128-byte records in the encoding, including CONT records."""
-        return 1 + _card_conts(len(self.length_meters))
+        return 1 + _card_cont_count(len(self.length_meters))
 
     @property
     def meter_count(self) -> int:
@@ -115,7 +115,7 @@ class Card(Record):
             "maximum is 16",
         )
         require(
-            cont_count == _card_conts(count),
+            cont_count == _card_cont_count(count),
             Code.CONT_NOT_ALLOWED,
             f"wrong number of CONT records for the rate card: {cont_count}",
         )
@@ -124,7 +124,7 @@ class Card(Record):
         end = limits.ID_BYTES * (1 + count)
         check_zero(content, ((end, len(content)),))
         ids = [content[at : at + limits.ID_BYTES] for at in range(0, end, limits.ID_BYTES)]
-        return cls._of(head, flags, supersedes=ids[0], length_meters=tuple(ids[1:]))
+        return cls._from_parts(head, flags, supersedes=ids[0], length_meters=tuple(ids[1:]))
 
 
 @dataclass(frozen=True, slots=True)
@@ -222,7 +222,7 @@ class Price(Record):
             Code.BAD_FIELD,
             "the SAME_AS flag must be set if and only if a same_as meter is given",
         )
-        return cls._of(
+        return cls._from_parts(
             head,
             flags,
             tier=tier,
@@ -261,5 +261,5 @@ class CardPublish(Record):
     card: CardId
 
 
-def _card_conts(meter_count: int) -> int:
+def _card_cont_count(meter_count: int) -> int:
     return continuation_records.cont_count(limits.ID_BYTES * (1 + meter_count))

@@ -60,7 +60,7 @@ def names_of(field: BytesLike) -> tuple[NameId, ...]:
     return tuple(NameId(name) for name in ids[:count])
 
 
-def _names_at(start: int) -> Field:
+def _name_list_field(start: int) -> Field:
     size = limits.MAX_PERMITTED * limits.ID_BYTES
     return Field(start, size, limits.ID_BYTES, pack=b"".join, unpack=names_of)
 
@@ -86,8 +86,8 @@ class CardTerms(Packed):
         232,
         card=id_at(0),
         model=id_at(16),
-        tiers=_names_at(32),
-        regions=_names_at(96),
+        tiers=_name_list_field(32),
+        regions=_name_list_field(96),
         end_user=id_at(160),
         overrun=u16_at(176, Overrun),
         debt_limit=u128_at(184),
@@ -201,13 +201,13 @@ class ServedUsage:
             RecordError: BAD_FIELD for too many meters, or CONT_NOT_ALLOWED for too few CONT
                 records.
         """
-        conts = continuation_records.cont_count(cls._end(content, start))
+        conts = continuation_records.cont_count(cls._end_offset(content, start))
         end = conts * limits.CONT_PAYLOAD_BYTES
         require(end <= len(content), Code.CONT_NOT_ALLOWED, "too few CONT records for the usage")
         return end
 
     @classmethod
-    def _end(cls, content: bytes, start: int) -> int:
+    def _end_offset(cls, content: bytes, start: int) -> int:
         _, _, count = _USAGE.unpack_from(content, start)
         require(
             count <= limits.MAX_USAGE_LINES,
@@ -219,7 +219,7 @@ class ServedUsage:
     @classmethod
     def decode(cls, content: bytes, start: int = 0) -> Self:
         """Decodes a usage from a zero-padded CONT payload, beginning at offset `start`."""
-        end = cls._end(content, start)
+        end = cls._end_offset(content, start)
         tier, region, _ = _USAGE.unpack_from(content, start)
         conts = len(content) // limits.CONT_PAYLOAD_BYTES
         require(

@@ -158,7 +158,7 @@ class SignedQuote:
     @property
     def cont_count(self) -> int:
         """The number of CONT records needed to carry the quote."""
-        return -(-_size_of(len(self.lines)) // limits.CONT_PAYLOAD_BYTES)
+        return -(-_encoded_size(len(self.lines)) // limits.CONT_PAYLOAD_BYTES)
 
     def encode(self) -> bytes:
         """Encodes the quote for CONT records: line count, body and signature."""
@@ -172,7 +172,7 @@ class SignedQuote:
         require(
             is_count, Code.BAD_FIELD, f"invalid number of quote lines {count}: expected 1 to 16"
         )
-        size = _size_of(count)
+        size = _encoded_size(count)
         conts = len(content) // limits.CONT_PAYLOAD_BYTES
         fits = conts == -(-size // limits.CONT_PAYLOAD_BYTES)
         require(fits, Code.CONT_NOT_ALLOWED, f"wrong number of CONT records for the quote: {conts}")
@@ -198,11 +198,11 @@ class SignedQuote:
         )
 
 
-def _size_of(count: int) -> int:
+def _encoded_size(count: int) -> int:
     return _LINES_AT + count * limits.QUOTE_LINE_BYTES + limits.SIGNATURE_BYTES
 
 
-MAX_QUOTE_CONTS: Final = -(-_size_of(limits.MAX_QUOTE_LINES) // limits.CONT_PAYLOAD_BYTES)
+MAX_QUOTE_CONTS: Final = -(-_encoded_size(limits.MAX_QUOTE_LINES) // limits.CONT_PAYLOAD_BYTES)
 
 
 def decode_named(content: bytes, quote_id: bytes) -> SignedQuote | None:

@@ -121,7 +121,7 @@ class Grant(Record):
     def decode(cls, data: BytesLike) -> Self:
         head, flags, content = continuation_records.read(cls, data, (_GRANT_CONTS,))
         check_zero(content, _GRANT_CONT.gaps)
-        return cls._of(head, flags, **_GRANT_CONT.read(content))
+        return cls._from_parts(head, flags, **_GRANT_CONT.read(content))
 
 
 @dataclass(frozen=True, slots=True)

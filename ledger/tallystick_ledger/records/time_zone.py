@@ -78,7 +78,7 @@ class Zone(Record):
     @property
     def record_count(self) -> int:
         """The number of 128-byte records in the encoding, including CONT records."""
-        return 1 + _conts(len(self.table.transitions))
+        return 1 + _cont_count(len(self.table.transitions))
 
     def encode(self, nonce: bytes = b"") -> bytes:
         return continuation_records.join(self, encode_transitions(self.table), nonce)
@@ -105,7 +105,7 @@ class Zone(Record):
             f"too many time zone transitions: {count}; the maximum is 64",
         )
         require(
-            cont_count == _conts(count),
+            cont_count == _cont_count(count),
             Code.CONT_NOT_ALLOWED,
             f"wrong number of CONT records for the time zone table: {cont_count}",
         )
@@ -146,7 +146,7 @@ def decode_transitions(data: bytes, count: int) -> tuple[tuple[TimestampNs, int]
     return tuple((TimestampNs(at), offset - limits.MAX_OFFSET_S) for at, offset in pairs)
 
 
-def _conts(count: int) -> int:
+def _cont_count(count: int) -> int:
     return continuation_records.cont_count(TRANSITION.size * count)
 
 

@@ -105,9 +105,9 @@ class Unit(Record):
         flags = check_head(cls, data)
         place = cls.LAYOUT.slice_of("settlement_unit")
         if flags & Flags.DEFERRED:
-            return cls._of(data, flags, settlement_unit=bytes(data[place]))
+            return cls._from_parts(data, flags, settlement_unit=bytes(data[place]))
         check_zero(data, ((place.start, place.stop),))
-        return cls._of(data, flags)
+        return cls._from_parts(data, flags)
 
 
 @dataclass(frozen=True, slots=True)

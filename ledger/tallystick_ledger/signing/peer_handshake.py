@@ -49,7 +49,7 @@ def shared_secret(own: SigningKey, other: PublicKey, ledger_id: LedgerId) -> byt
     return hashlib.new(_HASH, _DOMAIN + ledger_id + met).digest()
 
 
-def prove(secret: bytes, sender: PublicKey, nonce: bytes) -> bytes:
+def create_proof(secret: bytes, sender: PublicKey, nonce: bytes) -> bytes:
     """Returns the handshake message, with an HMAC under the secret shared with the receiver.
 
     `nonce` is `NONCE_BYTES` bytes that the sender has never used before.
@@ -62,7 +62,7 @@ def prove(secret: bytes, sender: PublicKey, nonce: bytes) -> bytes:
     return said + hmac.digest(secret, said, _HASH)
 
 
-def sender_of(proof: bytes) -> PublicKey | None:
+def claimed_sender(proof: bytes) -> PublicKey | None:
     """Returns the unverified sender of a handshake, or None if it is malformed."""
     if len(proof) != PROOF_BYTES or not proof.startswith(PREFACE):
         return None

@@ -9,7 +9,7 @@ from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import AccountId, Amount, PrincipalId
 from tallystick_ledger.limits import MANDATED_HOLDS_DIVISOR
 from tallystick_ledger.spec import amounts
-from tallystick_ledger.spec.refusal import found, require
+from tallystick_ledger.spec.refusal import require, require_row
 from tallystick_ledger.spec.state import State
 from tallystick_ledger.state_rows import AccountFlags, AccountRow
 
@@ -22,7 +22,7 @@ def own_account(
     Raises:
         Refused: With `code`. A missing account and another principal's are indistinguishable.
     """
-    account = found(state.accounts.get(account_id), code)
+    account = require_row(state.accounts.get(account_id), code)
     require(account.owner == principal, code)
     return account
 
@@ -110,7 +110,7 @@ def check_account_cap(state: State, owner: PrincipalId) -> None:
     require(state.accounts.count(owner) < state.genesis.caps.accounts, Code.CAP_EXCEEDED)
 
 
-def use_of_credit(account: AccountRow) -> Amount:
+def credit_used(account: AccountRow) -> Amount:
     """Returns how much of its credit limit an account uses, including pending debits.
 
     This is the lowest credit limit that the account can be given.
@@ -145,7 +145,9 @@ def check_can_pin(payer: AccountRow, payee: AccountRow, own: Amount, total: Amou
     require(amounts.fits(payee.credits_pending + total), Code.AMOUNT_OVERFLOW)
 
 
-def pin(state: State, payer_account: AccountId, payee_account: AccountId, amount: Amount) -> None:
+def add_pending(
+    state: State, payer_account: AccountId, payee_account: AccountId, amount: Amount
+) -> None:
     """Adds `amount` to the payer's pending debits and the payee's pending credits."""
     payer = state.accounts[payer_account]
     state.put_account(replace(payer, debits_pending=amounts.add(payer.debits_pending, amount)))
@@ -153,7 +155,9 @@ def pin(state: State, payer_account: AccountId, payee_account: AccountId, amount
     state.put_account(replace(payee, credits_pending=amounts.add(payee.credits_pending, amount)))
 
 
-def free(state: State, payer_account: AccountId, payee_account: AccountId, amount: Amount) -> None:
+def release_pending(
+    state: State, payer_account: AccountId, payee_account: AccountId, amount: Amount
+) -> None:
     """Removes `amount` from the payer's pending debits and the payee's pending credits."""
     payer = state.accounts[payer_account]
     state.put_account(replace(payer, debits_pending=amounts.subtract(payer.debits_pending, amount)))
@@ -162,7 +166,7 @@ def free(state: State, payer_account: AccountId, payee_account: AccountId, amoun
     state.put_account(replace(payee, credits_pending=left))
 
 
-def move(state: State, debit: AccountId, credit: AccountId, amount: Amount) -> None:
+def post(state: State, debit: AccountId, credit: AccountId, amount: Amount) -> None:
     """Posts `amount` between two accounts. If their unit is deferred, also records the debt for
     netting.
     """
@@ -175,7 +179,9 @@ def move(state: State, debit: AccountId, credit: AccountId, amount: Amount) -> N
         state.add_to_pair(payer.unit, window, debit, credit, amount)
 
 
-def pay(state: State, payer_account: AccountId, payee_account: AccountId, amount: Amount) -> None:
+def post_pending(
+    state: State, payer_account: AccountId, payee_account: AccountId, amount: Amount
+) -> None:
     """Converts a pending amount into a posted payment."""
-    free(state, payer_account, payee_account, amount)
-    move(state, payer_account, payee_account, amount)
+    release_pending(state, payer_account, payee_account, amount)
+    post(state, payer_account, payee_account, amount)

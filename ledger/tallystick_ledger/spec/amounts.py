@@ -20,15 +20,15 @@ def fits(value: int) -> bool:
 
 def add(first: Amount, second: Amount) -> Amount:
     """Adds two amounts, raising `AmountRangeError` on overflow."""
-    return _checked(first + second)
+    return _check_range(first + second)
 
 
 def subtract(first: Amount, second: Amount) -> Amount:
     """Subtracts two amounts, raising `AmountRangeError` if the result is negative."""
-    return _checked(first - second)
+    return _check_range(first - second)
 
 
-def _checked(value: int) -> Amount:
+def _check_range(value: int) -> Amount:
     if not fits(value):
         raise AmountRangeError(f"amount out of range: {value} is not between 0 and 2**128 - 1")
     return Amount(value)

@@ -21,7 +21,7 @@ from tallystick_ledger.ids import SequenceNumber, TimestampNs
 from tallystick_ledger.proofs import merkle
 from tallystick_ledger.proofs.leaf import Leaf
 from tallystick_ledger.spec import membership, proposals
-from tallystick_ledger.spec.envelopes import EnvelopePlace, Outcome, Sweeper, apply_envelope
+from tallystick_ledger.spec.envelopes import EnvelopeContext, Outcome, Sweeper, apply_envelope
 from tallystick_ledger.spec.expired_rows import prune
 from tallystick_ledger.spec.state import State
 
@@ -77,7 +77,7 @@ def apply_block(state: State, data: bytes, citations: bytes = b"") -> AppliedBlo
     block = _parse(state, data)
     cited = Citations(block, citations)
     if block.header.rules_version != state.rules.version:
-        proposals.change_over(state, block)
+        proposals.upgrade_rules(state, block)
     if state.rules.nodes_change and not len(state.nodes):
         membership.init_node_table(state)
     prune(state, block.header.timestamp_ns)
@@ -88,7 +88,7 @@ def apply_block(state: State, data: bytes, citations: bytes = b"") -> AppliedBlo
     applied = []
     index = 0
     for envelope in block.envelopes:
-        place = EnvelopePlace(
+        place = EnvelopeContext(
             first_sequence=SequenceNumber(block.header.first_sequence + index),
             first_timestamp_ns=TimestampNs(block.header.timestamp_ns + index),
             block_timestamp_ns=block.header.timestamp_ns,
@@ -135,7 +135,9 @@ def _parse(state: State, data: bytes) -> Block:
     return block
 
 
-def _leaf(header: BlockHeader, envelope: Envelope, place: EnvelopePlace, outcome: Outcome) -> Leaf:
+def _leaf(
+    header: BlockHeader, envelope: Envelope, place: EnvelopeContext, outcome: Outcome
+) -> Leaf:
     return Leaf(
         rules_version=header.rules_version,
         record_count=envelope.header.record_count,

@@ -8,8 +8,8 @@ from tallystick_ledger import pricing
 from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import NO_ID, Amount, CardId, NameId, QuoteId, TimestampNs
 from tallystick_ledger.records import CardTerms, Overrun, ReserveMode, ServedUsage
-from tallystick_ledger.spec.refusal import Refused, found, require
-from tallystick_ledger.spec.signer_checks import Place
+from tallystick_ledger.spec.refusal import Refused, require, require_row
+from tallystick_ledger.spec.signer_checks import RecordContext
 from tallystick_ledger.spec.state import State
 from tallystick_ledger.state_rows import AccountRow, CardRow, HoldRow, QuoteRow, TermsRow
 
@@ -20,12 +20,12 @@ def published_card(state: State, card_id: CardId) -> CardRow:
     Raises:
         Refused: CARD_NOT_FOUND.
     """
-    row = found(state.cards.get(card_id), Code.CARD_NOT_FOUND)
+    row = require_row(state.cards.get(card_id), Code.CARD_NOT_FOUND)
     require(row.is_published, Code.CARD_NOT_FOUND)
     return row
 
 
-def check_card(place: Place, card: CardRow, payee: AccountRow) -> None:
+def check_card(place: RecordContext, card: CardRow, payee: AccountRow) -> None:
     """Checks that a rate card is in effect and matches the payee's owner and unit.
 
     Raises:
@@ -66,11 +66,11 @@ def check_price(
         Refused: PRICE_NOT_AGREED, UNPRICED, PRICE_MISMATCH.
     """
     require(terms.permits(usage.tier, usage.region), Code.PRICE_NOT_AGREED)
-    prices = prices_of(state, hold, terms)
+    prices = hold_prices(state, hold, terms)
     check_amount(state, prices, terms.model, usage, hold.created_at_ns, expected)
 
 
-def prices_of(state: State, hold: HoldRow, terms: TermsRow) -> CardRow | QuoteRow:
+def hold_prices(state: State, hold: HoldRow, terms: TermsRow) -> CardRow | QuoteRow:
     """Returns the rate card or quote that prices a hold."""
     if hold.mode is ReserveMode.QUOTE:
         return state.quotes[QuoteId(terms.card)]
@@ -103,11 +103,11 @@ def check_amount(
     require(amount == expected, Code.PRICE_MISMATCH)
 
 
-def billed(hold: HoldRow, terms: TermsRow, amount: int) -> Amount:
+def billed_amount(hold: HoldRow, terms: TermsRow, amount: int) -> Amount:
     """Returns the amount to charge, at most the hold's maximum if its overrun policy is CAP."""
     return Amount(min(amount, hold.maximum) if terms.overrun is Overrun.CAP else amount)
 
 
-def card_of(terms: TermsRow | None) -> CardId:
+def pricing_card_id(terms: TermsRow | None) -> CardId:
     """Returns the id of the rate card or quote that prices a hold, or zero if there is none."""
     return CardId(NO_ID) if terms is None else terms.card

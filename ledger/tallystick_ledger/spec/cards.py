@@ -12,13 +12,13 @@ from tallystick_ledger.ids import NO_ID, CardId, LineId, NameId, PrincipalId, Ti
 from tallystick_ledger.proofs import merkle
 from tallystick_ledger.records import Card, CardPublish, NameKind, Price
 from tallystick_ledger.results import Effect
-from tallystick_ledger.spec.refusal import found, require
-from tallystick_ledger.spec.signer_checks import Place, check_key_and_scope
+from tallystick_ledger.spec.refusal import require, require_row
+from tallystick_ledger.spec.signer_checks import RecordContext, check_key_and_scope
 from tallystick_ledger.spec.state import State
 from tallystick_ledger.state_rows import CardRow, CardStatus, PriceLineRow
 
 
-def card(state: State, place: Place, record: Card) -> list[Effect]:
+def card(state: State, place: RecordContext, record: Card) -> list[Effect]:
     """Executes CARD, which creates a draft rate card.
 
     Raises:
@@ -58,7 +58,7 @@ def card(state: State, place: Place, record: Card) -> list[Effect]:
     return []
 
 
-def price(state: State, place: Place, record: Price) -> list[Effect]:
+def price(state: State, place: RecordContext, record: Price) -> list[Effect]:
     """Executes PRICE, which adds a line to a draft rate card.
 
     Raises:
@@ -100,13 +100,13 @@ def price(state: State, place: Place, record: Price) -> list[Effect]:
     neighbours = [other for other in lines if other.place == line.place]
     require(not any(_overlap(line, other) for other in neighbours), Code.LINES_OVERLAP)
     require(len(neighbours) < limits.MAX_LINES_OF_PLACE, Code.CAP_EXCEEDED)
-    require(_lines_of(state, place.principal) < limits.MAX_PRICE_LINES, Code.CAP_EXCEEDED)
+    require(_count_price_lines(state, place.principal) < limits.MAX_PRICE_LINES, Code.CAP_EXCEEDED)
 
     state.price_lines.put(line_id, line)
     return []
 
 
-def card_publish(state: State, place: Place, record: CardPublish) -> list[Effect]:
+def card_publish(state: State, place: RecordContext, record: CardPublish) -> list[Effect]:
     """Executes CARD_PUBLISH, which checks a draft's lines and publishes it.
 
     A superseded card stops applying when the new card takes effect.
@@ -136,13 +136,13 @@ def card_publish(state: State, place: Place, record: CardPublish) -> list[Effect
     return []
 
 
-def _own_card(state: State, place: Place, card_id: CardId) -> CardRow:
-    row = found(state.cards.get(card_id), Code.CARD_NOT_FOUND)
+def _own_card(state: State, place: RecordContext, card_id: CardId) -> CardRow:
+    row = require_row(state.cards.get(card_id), Code.CARD_NOT_FOUND)
     require(row.owner == place.principal, Code.CARD_NOT_FOUND)
     return row
 
 
-def _to_supersede(state: State, place: Place, card_id: CardId) -> CardRow | None:
+def _to_supersede(state: State, place: RecordContext, card_id: CardId) -> CardRow | None:
     """Returns the signer's published card to supersede, or None if `card_id` is zero."""
     if card_id == NO_ID:
         return None
@@ -152,7 +152,7 @@ def _to_supersede(state: State, place: Place, card_id: CardId) -> CardRow | None
 
 
 def _check_name(state: State, name: NameId, kind: NameKind) -> None:
-    row = found(state.names.get(name), Code.NAME_NOT_FOUND)
+    row = require_row(state.names.get(name), Code.NAME_NOT_FOUND)
     require(row.name_kind is kind, Code.NAME_NOT_FOUND)
 
 
@@ -161,6 +161,6 @@ def _overlap(line: PriceLineRow, other: PriceLineRow) -> bool:
     return line.above == other.above and line.window.overlaps(other.window)
 
 
-def _lines_of(state: State, principal: PrincipalId) -> int:
+def _count_price_lines(state: State, principal: PrincipalId) -> int:
     cards = state.cards.members(principal)
     return sum(state.price_lines.count(card.card) for card in cards)

@@ -17,6 +17,7 @@ from tallystick_ledger.results import Cause, Effect
 from tallystick_ledger.signing.vouchers import is_valid_voucher
 from tallystick_ledger.spec import amounts
 from tallystick_ledger.spec.accounts import (
+    add_pending,
     check_between,
     check_can_pin,
     check_credit_room,
@@ -25,28 +26,27 @@ from tallystick_ledger.spec.accounts import (
     check_not_suspended_self_payment,
     check_open,
     check_open_hold_quota,
-    free,
     own_account,
-    pay,
-    pin,
+    post_pending,
+    release_pending,
 )
 from tallystick_ledger.spec.key_chains import is_active
-from tallystick_ledger.spec.refusal import found, require
+from tallystick_ledger.spec.refusal import require, require_row
 from tallystick_ledger.spec.signer_checks import (
-    Place,
+    RecordContext,
     check_key_and_scope,
     check_reference,
     check_reference_cap,
     remember_reference,
 )
-from tallystick_ledger.spec.spending import check_limits, count, give_back, reduce_held_usage
+from tallystick_ledger.spec.spending import check_limits, count, reduce_held_usage, release_unspent
 from tallystick_ledger.spec.state import State
 from tallystick_ledger.state_rows import ChannelRow, ChannelStatus
 
 _NEVER: Final = TimestampNs(0)
 
 
-def channel(state: State, place: Place, record: Channel) -> list[Effect]:
+def channel(state: State, place: RecordContext, record: Channel) -> list[Effect]:
     """Executes CHANNEL, which opens a channel and reserves its deposit.
 
     Also checks the challenge period against the genesis limit, which `records` does not know.
@@ -63,8 +63,8 @@ def channel(state: State, place: Place, record: Channel) -> list[Effect]:
     check_key_and_scope(state, place, record)
     check_reference(state, place, Group.STREAMING, record.reference, unique=record.unique)
     payer = own_account(state, place.principal, record.payer_account, Code.DEBIT_NOT_FOUND)
-    payee = found(state.accounts.get(record.payee_account), Code.CREDIT_NOT_FOUND)
-    key = found(state.keys.get(record.key), Code.KEY_NOT_FOUND)
+    payee = require_row(state.accounts.get(record.payee_account), Code.CREDIT_NOT_FOUND)
+    key = require_row(state.keys.get(record.key), Code.KEY_NOT_FOUND)
     of_signer = key.principal == place.principal and key.scope is Scope.CHANNEL
     require(of_signer, Code.KEY_NOT_FOUND)
     channel_id = ChannelId(place.derived_id(state))
@@ -80,7 +80,7 @@ def channel(state: State, place: Place, record: Channel) -> list[Effect]:
 
     remember_reference(state, place, Group.STREAMING, record.reference, unique=record.unique)
     count(state, counting, deposit, pin=channel_id)
-    pin(state, record.payer_account, record.payee_account, deposit)
+    add_pending(state, record.payer_account, record.payee_account, deposit)
     state.put_channel(
         ChannelRow(
             channel=channel_id,
@@ -99,7 +99,7 @@ def channel(state: State, place: Place, record: Channel) -> list[Effect]:
     return []
 
 
-def top_up(state: State, place: Place, record: TopUp) -> list[Effect]:
+def top_up(state: State, place: RecordContext, record: TopUp) -> list[Effect]:
     """Executes TOP_UP, which adds to a channel's deposit.
 
     Raises:
@@ -116,7 +116,7 @@ def top_up(state: State, place: Place, record: TopUp) -> list[Effect]:
     require(not _is_over(row, place.timestamp_ns), Code.CHANNEL_ENDED)
     require(row.status is not ChannelStatus.CLOSING, Code.CHANNEL_CLOSING)
     if state.rules.channels_need_keys:
-        key = found(state.keys.get(row.key), Code.KEY_STATE)
+        key = require_row(state.keys.get(row.key), Code.KEY_STATE)
         require(is_active(key, place.timestamp_ns), Code.KEY_STATE)
     payer = state.accounts[row.payer_account]
     payee = state.accounts[row.payee_account]
@@ -128,12 +128,12 @@ def top_up(state: State, place: Place, record: TopUp) -> list[Effect]:
     require(amounts.fits(payee.credits_pending + amount), Code.AMOUNT_OVERFLOW)
 
     count(state, counting, amount, pin=row.channel)
-    pin(state, row.payer_account, row.payee_account, amount)
+    add_pending(state, row.payer_account, row.payee_account, amount)
     state.put_channel(replace(row, deposit=amounts.add(row.deposit, amount)))
     return []
 
 
-def voucher(state: State, place: Place, record: Voucher) -> list[Effect]:
+def voucher(state: State, place: RecordContext, record: Voucher) -> list[Effect]:
     """Executes VOUCHER, which pays the unpaid part of a voucher, up to the deposit.
 
     Returns:
@@ -165,14 +165,14 @@ def voucher(state: State, place: Place, record: Voucher) -> list[Effect]:
     require(payable > 0, Code.CHANNEL_EXHAUSTED)
     check_credit_room(payee, payable)
 
-    pay(state, row.payer_account, row.payee_account, payable)
+    post_pending(state, row.payer_account, row.payee_account, payable)
     paid = amounts.add(row.paid, payable)
     state.put_channel(replace(row, paid=paid, highest=cumulative))
     reduce_held_usage(state, row.channel, amounts.subtract(row.deposit, paid))
     return [_effect(Cause.VOUCHER, place.index, row, payable)]
 
 
-def channel_close(state: State, place: Place, record: ChannelClose) -> list[Effect]:
+def channel_close(state: State, place: RecordContext, record: ChannelClose) -> list[Effect]:
     """Executes CHANNEL_CLOSE, which closes a channel or starts its challenge period, the payee's
     last chance to redeem a voucher.
 
@@ -198,7 +198,7 @@ def channel_close(state: State, place: Place, record: ChannelClose) -> list[Effe
     require(is_payee or row.status is not ChannelStatus.CLOSING, Code.CHANNEL_CLOSING)
 
     if is_payee:
-        rest = _end(state, row, place.timestamp_ns)
+        rest = _close_channel(state, row, place.timestamp_ns)
         return [_effect(Cause.CHANNEL_CLOSE, place.index, row, rest)] if rest > 0 else []
     closes_at_ns = TimestampNs(min(place.timestamp_ns + row.challenge_ns, MAX_U64))
     state.put_channel(replace(row, status=ChannelStatus.CLOSING, closes_at_ns=closes_at_ns))
@@ -216,14 +216,14 @@ def sweep(state: State, timestamp_ns: TimestampNs, index: int, limit: int) -> li
         row = state.closing_channels.first()
         if row is None or row.closes_at_ns > timestamp_ns:
             break
-        rest = _end(state, row, timestamp_ns)
+        rest = _close_channel(state, row, timestamp_ns)
         effects.append(_effect(Cause.CHANNEL_CLOSE, index, row, rest))
     return effects
 
 
-def _channel_of_party(state: State, place: Place, channel_id: ChannelId) -> ChannelRow:
+def _channel_of_party(state: State, place: RecordContext, channel_id: ChannelId) -> ChannelRow:
     """Returns a channel of which the signer is the payer or the payee."""
-    row = found(state.channels.get(channel_id), Code.CHANNEL_NOT_FOUND)
+    row = require_row(state.channels.get(channel_id), Code.CHANNEL_NOT_FOUND)
     parties = (_payer(state, row), _payee(state, row))
     require(place.principal in parties, Code.CHANNEL_NOT_FOUND)
     return row
@@ -244,11 +244,11 @@ def _is_over(row: ChannelRow, timestamp_ns: TimestampNs) -> bool:
     return row.status is ChannelStatus.CLOSED
 
 
-def _end(state: State, row: ChannelRow, timestamp_ns: TimestampNs) -> Amount:
+def _close_channel(state: State, row: ChannelRow, timestamp_ns: TimestampNs) -> Amount:
     """Closes a channel, releases its unspent deposit and returns that amount."""
     rest = amounts.subtract(row.deposit, row.paid)
-    free(state, row.payer_account, row.payee_account, rest)
-    give_back(state, row.channel, rest)
+    release_pending(state, row.payer_account, row.payee_account, rest)
+    release_unspent(state, row.channel, rest)
     closed = replace(
         row, status=ChannelStatus.CLOSED, closes_at_ns=_NEVER, ended_at_ns=timestamp_ns
     )

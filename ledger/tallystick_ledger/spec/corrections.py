@@ -26,12 +26,12 @@ from tallystick_ledger.limits import CORRECTION_WINDOW_NS, MIN_DISPUTE_NS
 from tallystick_ledger.records import Dispute, DisputeAnswer, Group, Refund, Reprice
 from tallystick_ledger.results import Cause, Effect
 from tallystick_ledger.spec import amounts, card_pricing
-from tallystick_ledger.spec.accounts import check_credit_room, check_funds, check_open, move
+from tallystick_ledger.spec.accounts import check_credit_room, check_funds, check_open, post
 from tallystick_ledger.spec.grant_shares import split
 from tallystick_ledger.spec.netting import is_at_dispute_limit
-from tallystick_ledger.spec.refusal import found, require
+from tallystick_ledger.spec.refusal import require, require_row
 from tallystick_ledger.spec.signer_checks import (
-    Place,
+    RecordContext,
     check_key_and_scope,
     check_reference,
     check_reference_cap,
@@ -53,7 +53,7 @@ _NO_CARD: Final = CardId(NO_ID)
 
 
 @dataclass(frozen=True, slots=True)
-class _Part:
+class _RefundShare:
     """The part of a refund that goes to one account: the payer's or a grant's."""
 
     account: AccountId
@@ -61,7 +61,7 @@ class _Part:
     amount: Amount
 
 
-def refund(state: State, place: Place, record: Refund) -> list[Effect]:
+def refund(state: State, place: RecordContext, record: Refund) -> list[Effect]:
     """Executes REFUND, which returns all or part of a cited payment.
 
     Returns:
@@ -77,22 +77,22 @@ def refund(state: State, place: Place, record: Refund) -> list[Effect]:
     amount = Amount(record.amount)
     check_key_and_scope(state, place, record)
     check_reference(state, place, Group.CORRECTION, record.reference, unique=record.unique)
-    cited = _cited_of_party(state, place, record.cited)
+    cited = _cited_payment(state, place, record.cited)
     payer = state.accounts[cited.payer_account]
     payee = state.accounts[cited.payee_account]
     require(payee.owner == place.principal, Code.NOT_PAYEE)
     _check_window(cited, place.timestamp_ns)
     _check_can_refund(payer, payee)
-    row = _corrected_so_far(state, cited)
+    row = _correction_row(state, cited)
     require(row.corrected + amount <= row.amount, Code.CORRECTION_EXCEEDS)
     _check_correction_cap(state, row, payee.owner)
     check_reference_cap(state, place, unique=record.unique)
-    effects = _give_back(state, place, cited, row, amount, Cause.REFUND)
+    effects = _post_refund(state, place, cited, row, amount, Cause.REFUND)
     remember_reference(state, place, Group.CORRECTION, record.reference, unique=record.unique)
     return effects
 
 
-def dispute(state: State, place: Place, record: Dispute) -> list[Effect]:
+def dispute(state: State, place: RecordContext, record: Dispute) -> list[Effect]:
     """Executes DISPUTE, which opens a dispute over a cited payment.
 
     No money moves until the payee responds.
@@ -104,7 +104,7 @@ def dispute(state: State, place: Place, record: Dispute) -> list[Effect]:
     """
     amount = Amount(record.amount)
     check_key_and_scope(state, place, record)
-    cited = _cited_of_party(state, place, record.cited)
+    cited = _cited_payment(state, place, record.cited)
     payer = state.accounts[cited.payer_account]
     require(payer.owner == place.principal, Code.NOT_PAYER)
     _check_window(cited, place.timestamp_ns)
@@ -112,7 +112,7 @@ def dispute(state: State, place: Place, record: Dispute) -> list[Effect]:
     before = state.disputes.get(cited.sequence_number)
     is_open = before is not None and before.is_open_at(place.timestamp_ns)
     require(not is_open, Code.DISPUTE_OPEN)
-    corrected = _corrected_so_far(state, cited).corrected
+    corrected = _correction_row(state, cited).corrected
     require(corrected + amount <= cited.amount, Code.CORRECTION_EXCEEDS)
     earliest_ns = place.timestamp_ns + MIN_DISPUTE_NS
     latest_ns = cited.timestamp_ns + CORRECTION_WINDOW_NS
@@ -150,7 +150,7 @@ def _was_rejected(before: DisputeRow | None) -> bool:
     return before.repeated or before.status is not DisputeStatus.ACCEPTED
 
 
-def dispute_answer(state: State, place: Place, record: DisputeAnswer) -> list[Effect]:
+def dispute_answer(state: State, place: RecordContext, record: DisputeAnswer) -> list[Effect]:
     """Executes DISPUTE_ANSWER, which refunds the accepted amount or rejects the dispute.
 
     Returns:
@@ -165,12 +165,12 @@ def dispute_answer(state: State, place: Place, record: DisputeAnswer) -> list[Ef
     """
     amount = Amount(record.amount)
     check_key_and_scope(state, place, record)
-    asked = found(state.disputes.get(record.cited), Code.DISPUTE_NOT_FOUND)
+    asked = require_row(state.disputes.get(record.cited), Code.DISPUTE_NOT_FOUND)
     payer = state.accounts[asked.payer_account]
     payee = state.accounts[asked.payee_account]
     require(place.principal in (payer.owner, payee.owner), Code.DISPUTE_NOT_FOUND)
     require(payee.owner == place.principal, Code.NOT_PAYEE)
-    cited = found(place.citations.get(record.cited), Code.CITATIONS_FULL)
+    cited = require_row(place.citations.get(record.cited), Code.CITATIONS_FULL)
     require(asked.status is DisputeStatus.OPEN, Code.DISPUTE_ANSWERED)
     require(asked.is_open_at(place.timestamp_ns), Code.DISPUTE_LAPSED)
     require(amount <= asked.disputed, Code.ANSWER_EXCEEDS)
@@ -179,15 +179,15 @@ def dispute_answer(state: State, place: Place, record: DisputeAnswer) -> list[Ef
         state.put_dispute(replace(answered, status=DisputeStatus.REJECTED))
         return []
     _check_can_refund(payer, payee)
-    row = _corrected_so_far(state, cited)
+    row = _correction_row(state, cited)
     require(row.corrected + amount <= row.amount, Code.CORRECTION_EXCEEDS)
     _check_correction_cap(state, row, payee.owner)
-    effects = _give_back(state, place, cited, row, amount, Cause.DISPUTE)
+    effects = _post_refund(state, place, cited, row, amount, Cause.DISPUTE)
     state.put_dispute(replace(answered, status=DisputeStatus.ACCEPTED, accepted=amount))
     return effects
 
 
-def reprice(state: State, place: Place, record: Reprice) -> list[Effect]:
+def reprice(state: State, place: RecordContext, record: Reprice) -> list[Effect]:
     """Executes REPRICE, which refunds the amount paid above the new price.
 
     Returns:
@@ -201,7 +201,7 @@ def reprice(state: State, place: Place, record: Reprice) -> list[Effect]:
             LIMIT_EXCEEDED, ZONE_HORIZON; INSUFFICIENT_FUNDS or FUNDS_HELD; AMOUNT_OVERFLOW.
     """
     check_key_and_scope(state, place, record)
-    cited = _cited_of_party(state, place, record.cited)
+    cited = _cited_payment(state, place, record.cited)
     payer = state.accounts[cited.payer_account]
     payee = state.accounts[cited.payee_account]
     require(payee.owner == place.principal, Code.NOT_PAYEE)
@@ -212,10 +212,10 @@ def reprice(state: State, place: Place, record: Reprice) -> list[Effect]:
     card_pricing.check_owner(card, payee)
     at_ns = cited.timestamp_ns
     card_pricing.check_amount(state, card, record.model, record.usage, at_ns, record.amount)
-    row = _corrected_so_far(state, cited)
+    row = _correction_row(state, cited)
     back = _reprice_refund(row, record.amount)
     _check_correction_cap(state, row, payee.owner)
-    return _give_back(state, place, cited, row, back, Cause.REPRICE, record.card)
+    return _post_refund(state, place, cited, row, back, Cause.REPRICE, record.card)
 
 
 def _reprice_refund(row: CorrectionRow, repriced: int) -> Amount:
@@ -229,7 +229,7 @@ def _reprice_refund(row: CorrectionRow, repriced: int) -> Amount:
     return Amount(back)
 
 
-def _cited_of_party(state: State, place: Place, sequence_number: SequenceNumber) -> Citation:
+def _cited_payment(state: State, place: RecordContext, sequence_number: SequenceNumber) -> Citation:
     """Returns a cited payment of which the signer is the payer or the payee.
 
     Other signers get CITED_NOT_FOUND, as do records that paid nothing or are not in an earlier
@@ -237,7 +237,7 @@ def _cited_of_party(state: State, place: Place, sequence_number: SequenceNumber)
     """
     citations = place.citations
     require(sequence_number < citations.first_sequence, Code.CITED_NOT_FOUND)
-    cited = found(citations.get(sequence_number), Code.CITATIONS_FULL)
+    cited = require_row(citations.get(sequence_number), Code.CITATIONS_FULL)
     require(cited.amount > 0, Code.CITED_NOT_FOUND)
     accounts = (cited.payer_account, cited.payee_account)
     owners = [state.accounts[account].owner for account in accounts]
@@ -259,7 +259,7 @@ def _check_can_refund(payer: AccountRow, payee: AccountRow) -> None:
     require(not payer.flags & AccountFlags.CLOSED, Code.ACCOUNT_CLOSED)
 
 
-def _corrected_so_far(state: State, cited: Citation) -> CorrectionRow:
+def _correction_row(state: State, cited: Citation) -> CorrectionRow:
     """Returns the row that tracks a payment's refunds, or a new row if it has none yet."""
     row = CorrectionRow(
         cited=cited.sequence_number,
@@ -278,19 +278,21 @@ def _check_correction_cap(state: State, row: CorrectionRow, payee: PrincipalId) 
         require(count < state.genesis.caps.references, Code.CAP_EXCEEDED)
 
 
-def _parts(state: State, cited: Citation, row: CorrectionRow, amount: Amount) -> list[_Part]:
+def _split_refund(
+    state: State, cited: Citation, row: CorrectionRow, amount: Amount
+) -> list[_RefundShare]:
     """Splits a refund proportionally between the payer and the grants that paid."""
     legs = [leg.amount for leg in cited.legs]
     before = split(row.corrected, legs, cited.amount)
     after = split(row.corrected + amount, legs, cited.amount)
     steps = [now - so_far for now, so_far in zip(after, before, strict=True)]
-    parts = [_Part(cited.payer_account, GrantId(NO_ID), Amount(amount - sum(steps)))]
+    parts = [_RefundShare(cited.payer_account, GrantId(NO_ID), Amount(amount - sum(steps)))]
     for leg, step in zip(cited.legs, steps, strict=True):
-        parts.append(_Part(_source(state, leg.grant), leg.grant, Amount(step)))
+        parts.append(_RefundShare(_grant_refund_account(state, leg.grant), leg.grant, Amount(step)))
     return [part for part in parts if part.amount > 0]
 
 
-def _source(state: State, grant_id: GrantId) -> AccountId:
+def _grant_refund_account(state: State, grant_id: GrantId) -> AccountId:
     """Returns the account that receives a grant's part of a refund: the grant's own, or the
     sponsor's if the grant has ended.
     """
@@ -298,7 +300,7 @@ def _source(state: State, grant_id: GrantId) -> AccountId:
     return grant_account(grant_id) if grant.is_open else grant.pool_account
 
 
-def _check_room(state: State, parts: list[_Part]) -> None:
+def _check_room(state: State, parts: list[_RefundShare]) -> None:
     """Checks that no account overflows when it receives its parts of a refund.
 
     Several parts may go to the same pool account.
@@ -310,9 +312,9 @@ def _check_room(state: State, parts: list[_Part]) -> None:
         check_credit_room(state.accounts[account], Amount(total))
 
 
-def _give_back(
+def _post_refund(
     state: State,
-    place: Place,
+    place: RecordContext,
     cited: Citation,
     row: CorrectionRow,
     amount: Amount,
@@ -327,13 +329,13 @@ def _give_back(
     payee = state.accounts[row.payee_account]
     counting = check_returns(state, place, payee, amount)
     check_funds(payee, amount)
-    parts = _parts(state, cited, row, amount)
+    parts = _split_refund(state, cited, row, amount)
     _check_room(state, parts)
 
     count(state, counting, amount)
     effects = []
     for part in parts:
-        move(state, row.payee_account, part.account, part.amount)
+        post(state, row.payee_account, part.account, part.amount)
         effects.append(
             Effect(
                 cause=cause,

@@ -20,12 +20,17 @@ from tallystick_ledger.spec.accounts import (
     check_funds,
     check_movable,
     check_open,
-    move,
     own_account,
+    post,
 )
-from tallystick_ledger.spec.refusal import found, require
-from tallystick_ledger.spec.signer_checks import Place, check_key_and_scope
-from tallystick_ledger.spec.spending import check_account_limits, check_returns, count, give_back
+from tallystick_ledger.spec.refusal import require, require_row
+from tallystick_ledger.spec.signer_checks import RecordContext, check_key_and_scope
+from tallystick_ledger.spec.spending import (
+    check_account_limits,
+    check_returns,
+    count,
+    release_unspent,
+)
 from tallystick_ledger.spec.state import State
 from tallystick_ledger.state_rows import (
     AccountFlags,
@@ -54,12 +59,12 @@ class Split:
         return amounts.add(self.pinned, self.available)
 
 
-def charged(hold: HoldRow, terms: TermsRow | None) -> Amount:
+def total_charged(hold: HoldRow, terms: TermsRow | None) -> Amount:
     """Returns the total charged on a hold, including amounts above its maximum."""
     return hold.captured if terms is None else amounts.add(hold.captured, terms.beyond)
 
 
-def limit(hold: HoldRow, terms: TermsRow | None) -> int:
+def charge_limit(hold: HoldRow, terms: TermsRow | None) -> int:
     """Returns the most that can be charged on a hold: its maximum plus any allowed overrun."""
     return hold.maximum + (0 if terms is None else terms.debt_limit)
 
@@ -95,13 +100,13 @@ def end_of_grace(state: State, hold: HoldRow) -> int:
 
 def release_uncharged_usage(state: State, hold: HoldRow) -> None:
     """Returns a hold's uncharged amount to the spending limits that counted it."""
-    give_back(state, hold.hold, uncharged(state, hold))
+    release_unspent(state, hold.hold, uncharged(state, hold))
 
 
 def uncharged(state: State, hold: HoldRow) -> Amount:
     """Returns how much more could be charged on a hold, including any allowed overrun."""
     terms = state.terms.get(hold.hold)
-    return Amount(limit(hold, terms) - charged(hold, terms))
+    return Amount(charge_limit(hold, terms) - total_charged(hold, terms))
 
 
 def split(state: State, hold: HoldRow, difference: Amount) -> Split:
@@ -129,17 +134,17 @@ def check_claim_cap(state: State, hold: HoldRow, claimed: Amount) -> None:
         require(count < state.genesis.caps.references, Code.CAP_EXCEEDED)
 
 
-def charge_beyond(state: State, hold: HoldRow, parts: Split) -> None:
+def charge_overrun(state: State, hold: HoldRow, parts: Split) -> None:
     """Records the part of a capture above the hold and posts what the payer can cover."""
     beyond = amounts.add(parts.available, parts.claimed)
     if beyond > 0:
         terms = state.terms[hold.hold]
         state.terms.put(hold.hold, replace(terms, beyond=amounts.add(terms.beyond, beyond)))
     if parts.available > 0:
-        move(state, hold.payer_account, hold.payee_account, parts.available)
+        post(state, hold.payer_account, hold.payee_account, parts.available)
 
 
-def add_claim(state: State, place: Place, hold: HoldRow, amount: Amount) -> list[Effect]:
+def add_claim(state: State, place: RecordContext, hold: HoldRow, amount: Amount) -> list[Effect]:
     """Creates, increases or reopens a hold's claim and returns a CLAIM effect.
 
     Does nothing if `amount` is 0.
@@ -186,7 +191,7 @@ def has_open_claim(state: State, account: AccountRow) -> bool:
     )
 
 
-def pay_claim(state: State, place: Place, record: PayClaim) -> list[Effect]:
+def pay_claim(state: State, place: RecordContext, record: PayClaim) -> list[Effect]:
     """Executes PAY_CLAIM by dispatching on its operation.
 
     Raises:
@@ -196,7 +201,7 @@ def pay_claim(state: State, place: Place, record: PayClaim) -> list[Effect]:
     return operation(state, place, record)
 
 
-def pay(state: State, place: Place, record: PayClaim) -> list[Effect]:
+def pay(state: State, place: RecordContext, record: PayClaim) -> list[Effect]:
     """Pays all or part of a claim from one of the payer's accounts.
 
     Returns:
@@ -228,7 +233,7 @@ def pay(state: State, place: Place, record: PayClaim) -> list[Effect]:
     check_credit_room(payee, amount)
 
     count(state, counting, amount)
-    move(state, debit.account, payee.account, amount)
+    post(state, debit.account, payee.account, amount)
     paid = replace(claim, paid=amounts.add(claim.paid, amount))
     if paid.rest == 0:
         paid = replace(paid, status=ClaimStatus.PAID, ended_at_ns=place.timestamp_ns)
@@ -236,7 +241,7 @@ def pay(state: State, place: Place, record: PayClaim) -> list[Effect]:
     return [_effect(Cause.PAY_CLAIM, place, debit, claim, amount)]
 
 
-def waive(state: State, place: Place, record: PayClaim) -> list[Effect]:
+def waive(state: State, place: RecordContext, record: PayClaim) -> list[Effect]:
     """Waives the unpaid remainder of a claim.
 
     Raises:
@@ -259,9 +264,9 @@ def waive(state: State, place: Place, record: PayClaim) -> list[Effect]:
     return []
 
 
-def _claim_of_party(state: State, place: Place, claim_id: ClaimId) -> ClaimRow:
+def _claim_of_party(state: State, place: RecordContext, claim_id: ClaimId) -> ClaimRow:
     """Returns a claim of which the signer is the payer or the payee."""
-    claim = found(state.claims.get(claim_id), Code.CLAIM_NOT_FOUND)
+    claim = require_row(state.claims.get(claim_id), Code.CLAIM_NOT_FOUND)
     parties = (claim.payer_account, claim.payee_account)
     owners = [state.accounts[account].owner for account in parties]
     require(place.principal in owners, Code.CLAIM_NOT_FOUND)
@@ -269,7 +274,7 @@ def _claim_of_party(state: State, place: Place, claim_id: ClaimId) -> ClaimRow:
 
 
 def _effect(
-    cause: Cause, place: Place, debit: AccountRow, claim: ClaimRow, amount: Amount
+    cause: Cause, place: RecordContext, debit: AccountRow, claim: ClaimRow, amount: Amount
 ) -> Effect:
     return Effect(
         cause=cause,

@@ -9,20 +9,20 @@ from tallystick_ledger.limits import MAX_ANCESTORS
 from tallystick_ledger.records import Delegate, Kill, Scope
 from tallystick_ledger.results import Effect
 from tallystick_ledger.spec.key_chains import (
-    chain_of,
-    line_of,
-    parent_of,
+    delegation_chain,
+    delegation_parent,
     revoke,
+    rotation_root,
     set_parent,
     spend_keys,
 )
-from tallystick_ledger.spec.refusal import found, require
-from tallystick_ledger.spec.signer_checks import Place, check_key_and_scope
+from tallystick_ledger.spec.refusal import require, require_row
+from tallystick_ledger.spec.signer_checks import RecordContext, check_key_and_scope
 from tallystick_ledger.spec.state import State
 from tallystick_ledger.state_rows import KeyRow, KeyStatus
 
 
-def delegate(state: State, place: Place, record: Delegate) -> list[Effect]:
+def delegate(state: State, place: RecordContext, record: Delegate) -> list[Effect]:
     """Executes DELEGATE, which sets or removes a SPEND key's parent.
 
     Raises:
@@ -33,21 +33,23 @@ def delegate(state: State, place: Place, record: Delegate) -> list[Effect]:
     own_spend_key(state, place, record.key)
     if record.parent != NO_KEY:
         own_spend_key(state, place, record.parent)
-    line = line_of(state, record.key)
-    above = [] if record.parent == NO_KEY else chain_of(state, record.parent)
+    line = rotation_root(state, record.key)
+    above = [] if record.parent == NO_KEY else delegation_chain(state, record.parent)
     if is_spend(state, place):
-        current = parent_of(state, line)
-        is_under = line_of(state, place.signing_key) in chain_of(state, record.key)[1:]
+        current = delegation_parent(state, line)
+        is_under = (
+            rotation_root(state, place.signing_key) in delegation_chain(state, record.key)[1:]
+        )
         require(is_under and current in above, Code.SCOPE_DENIED)
     require(line not in above, Code.DELEGATION_INVALID)
-    depth = len(above) + _height(state, place, line)
+    depth = len(above) + _subtree_depth(state, place, line)
     require(depth <= MAX_ANCESTORS, Code.DELEGATION_INVALID)
 
     set_parent(state, line, above[0] if above else None)
     return []
 
 
-def kill(state: State, place: Place, record: Kill) -> list[Effect]:
+def kill(state: State, place: RecordContext, record: Kill) -> list[Effect]:
     """Executes KILL, which revokes a SPEND key and all of its descendants.
 
     Every key in their rotation chains is revoked, starting with the next record.
@@ -60,11 +62,11 @@ def kill(state: State, place: Place, record: Kill) -> list[Effect]:
     check_key_and_scope(state, place, record)
     own_spend_key(state, place, record.key)
     check_ancestor_or_owner(state, place, record.key)
-    line = line_of(state, record.key)
+    line = rotation_root(state, record.key)
     doomed = [
         row
         for row in spend_keys(state, place.principal)
-        if row.status is KeyStatus.ACTIVE and line in chain_of(state, row.key)
+        if row.status is KeyStatus.ACTIVE and line in delegation_chain(state, row.key)
     ]
     require(len(doomed) > 0, Code.KEY_STATE)
 
@@ -73,7 +75,9 @@ def kill(state: State, place: Place, record: Kill) -> list[Effect]:
     return []
 
 
-def own_spend_key(state: State, place: Place, key: PublicKey, *, or_meter: bool = False) -> KeyRow:
+def own_spend_key(
+    state: State, place: RecordContext, key: PublicKey, *, or_meter: bool = False
+) -> KeyRow:
     """Returns a SPEND key of the signer's principal, or also a METER key if `or_meter`.
 
     The key may be revoked or expired.
@@ -81,28 +85,28 @@ def own_spend_key(state: State, place: Place, key: PublicKey, *, or_meter: bool 
     Raises:
         Refused: KEY_NOT_FOUND.
     """
-    row = found(state.keys.get(key), Code.KEY_NOT_FOUND)
+    row = require_row(state.keys.get(key), Code.KEY_NOT_FOUND)
     is_fitting = row.scope is Scope.SPEND or (or_meter and row.scope is Scope.METER)
     require(is_fitting and row.principal == place.principal, Code.KEY_NOT_FOUND)
     return row
 
 
-def is_spend(state: State, place: Place) -> bool:
+def is_spend(state: State, place: RecordContext) -> bool:
     return state.keys[place.signing_key].scope is Scope.SPEND
 
 
-def check_ancestor_or_owner(state: State, place: Place, key: PublicKey) -> None:
+def check_ancestor_or_owner(state: State, place: RecordContext, key: PublicKey) -> None:
     """Rejects a record signed by a SPEND key other than `key` or its delegation ancestors.
 
     Raises:
         Refused: SCOPE_DENIED.
     """
-    own = line_of(state, place.signing_key)
-    may = not is_spend(state, place) or own in chain_of(state, key)
+    own = rotation_root(state, place.signing_key)
+    may = not is_spend(state, place) or own in delegation_chain(state, key)
     require(may, Code.SCOPE_DENIED)
 
 
-def _height(state: State, place: Place, line: PublicKey) -> int:
+def _subtree_depth(state: State, place: RecordContext, line: PublicKey) -> int:
     """Returns the depth of the delegation tree below a key."""
-    chains = [chain_of(state, row.key) for row in spend_keys(state, place.principal)]
+    chains = [delegation_chain(state, row.key) for row in spend_keys(state, place.principal)]
     return max(chain.index(line) for chain in chains if line in chain)

@@ -36,7 +36,7 @@ from tallystick_ledger.spec import (
     units,
 )
 from tallystick_ledger.spec.refusal import Refused
-from tallystick_ledger.spec.signer_checks import Place
+from tallystick_ledger.spec.signer_checks import RecordContext
 from tallystick_ledger.spec.state import State
 
 _MODULES: Final = (
@@ -62,12 +62,12 @@ _MODULES: Final = (
 )
 
 
-def execute(state: State, place: Place, data: BytesLike) -> list[Effect]:
+def execute(state: State, place: RecordContext, data: BytesLike) -> list[Effect]:
     """Executes one encoded record and returns its effects, in order.
 
     Raises:
         Refused: With the code of the first check that fails. The state is unchanged.
-        Awaited: The record is a proposal that needs more operator signatures.
+        ApprovalsPending: The record is a proposal that needs more operator signatures.
     """
     try:
         record = records.decode(data, state.rules.version)
@@ -80,7 +80,7 @@ def execute(state: State, place: Place, data: BytesLike) -> list[Effect]:
     return effects
 
 
-def _rule_of(kind: Kind) -> tuple[ModuleType, str]:
+def _find_rule(kind: Kind) -> tuple[ModuleType, str]:
     """Finds the module and name of the rule function for a record kind."""
     names = (kind.name.lower(), f"{kind.name.lower()}_")
     return next(
@@ -91,4 +91,4 @@ def _rule_of(kind: Kind) -> tuple[ModuleType, str]:
     )
 
 
-_RULES: Final = {each.KIND: _rule_of(each.KIND) for each in records.RECORD_TYPES.values()}
+_RULES: Final = {each.KIND: _find_rule(each.KIND) for each in records.RECORD_TYPES.values()}

@@ -13,8 +13,8 @@ from tallystick_ledger.limits import MAX_SWEPT, RECORD_BYTES
 from tallystick_ledger.results import Effect, Result
 from tallystick_ledger.spec import channels, grants, hold_lifecycle, key_recovery
 from tallystick_ledger.spec.dispatch import execute
-from tallystick_ledger.spec.refusal import Awaited, Refused
-from tallystick_ledger.spec.signer_checks import Place
+from tallystick_ledger.spec.refusal import ApprovalsPending, Refused
+from tallystick_ledger.spec.signer_checks import RecordContext
 from tallystick_ledger.spec.state import State
 from tallystick_ledger.state_rows import LiveIdRow
 
@@ -46,7 +46,7 @@ class Sweeper:
 
 
 @dataclass(frozen=True, slots=True)
-class EnvelopePlace:
+class EnvelopeContext:
     """An envelope's position and time in the log, and the earlier payments its block cites."""
 
     first_sequence: SequenceNumber
@@ -77,7 +77,7 @@ class Outcome:
 
 
 def apply_envelope(
-    state: State, envelope: Envelope, place: EnvelopePlace, sweeper: Sweeper
+    state: State, envelope: Envelope, place: EnvelopeContext, sweeper: Sweeper
 ) -> Outcome:
     """Applies an envelope to the state and returns its outcome.
 
@@ -87,12 +87,12 @@ def apply_envelope(
     header = envelope.header
     signer = state.keys.get(header.signer)
     if signer is None:
-        return _refused_whole(envelope, swept, Code.UNKNOWN_KEY)
+        return _reject_envelope(envelope, swept, Code.UNKNOWN_KEY)
     live = state.live_ids.find((signer.principal, header.envelope_id))
     if live is not None:
         same = live.header_digest == envelope.header_digest
         code = Code.DUPLICATE if same else Code.ID_CONFLICT
-        return _refused_whole(envelope, swept, code, signer.principal, live.first_sequence)
+        return _reject_envelope(envelope, swept, code, signer.principal, live.first_sequence)
     row = LiveIdRow(
         first_sequence=place.first_sequence,
         principal=signer.principal,
@@ -103,7 +103,7 @@ def apply_envelope(
     )
     state.live_ids.put(row.first_sequence, row)
     if header.valid_until_ns < place.block_timestamp_ns:
-        return _refused_whole(envelope, swept, Code.EXPIRED, signer.principal)
+        return _reject_envelope(envelope, swept, Code.EXPIRED, signer.principal)
 
     run = _run_atomic if header.atomic else _run_one_by_one
     results, effects = run(state, envelope, signer.principal, place, sweeper)
@@ -111,7 +111,7 @@ def apply_envelope(
     return Outcome(Code.OK, signer.principal, no_other, tuple(results), (*swept, *effects))
 
 
-def _refused_whole(
+def _reject_envelope(
     envelope: Envelope,
     swept: list[Effect],
     code: Code,
@@ -128,20 +128,20 @@ def _run_one_by_one(
     state: State,
     envelope: Envelope,
     principal: PrincipalId,
-    place: EnvelopePlace,
+    place: EnvelopeContext,
     sweeper: Sweeper,
 ) -> tuple[list[Result], list[Effect]]:
     """Executes an envelope's records independently, processing expirations between them."""
     results = [_OK] * envelope.header.record_count
     effects: list[Effect] = []
     for head in envelope.heads():
-        head_place = _place_of(envelope, principal, place, head)
+        head_place = _record_context(envelope, principal, place, head)
         if head.index > 0:
             when = (head_place.timestamp_ns, head_place.sequence_number)
             effects += sweeper.sweep(state, *when, head.index)
         try:
             effects += execute(state, head_place, head.data)
-        except Awaited as order:
+        except ApprovalsPending as order:
             results[head.index] = Result(Code.OK, order.missing)
         except Refused as refusal:
             results[head.index] = Result(refusal.code, refusal.detail)
@@ -152,7 +152,7 @@ def _run_atomic(
     state: State,
     envelope: Envelope,
     principal: PrincipalId,
-    place: EnvelopePlace,
+    place: EnvelopeContext,
     sweeper: Sweeper,  # noqa: ARG001 - there is no sweep inside
 ) -> tuple[list[Result], list[Effect]]:
     """Executes an envelope's records and rolls all of them back if one fails."""
@@ -162,9 +162,9 @@ def _run_atomic(
     state.journal.begin()
     for head in heads:
         try:
-            head_place = _place_of(envelope, principal, place, head)
+            head_place = _record_context(envelope, principal, place, head)
             effects += execute(state, head_place, head.data)
-        except Awaited as order:
+        except ApprovalsPending as order:
             results[head.index] = Result(Code.OK, order.missing)
         except Refused as refusal:
             state.journal.rollback()
@@ -176,10 +176,10 @@ def _run_atomic(
     return results, effects
 
 
-def _place_of(
-    envelope: Envelope, principal: PrincipalId, place: EnvelopePlace, head: HeadView
-) -> Place:
-    return Place(
+def _record_context(
+    envelope: Envelope, principal: PrincipalId, place: EnvelopeContext, head: HeadView
+) -> RecordContext:
+    return RecordContext(
         signing_key=envelope.header.signer,
         principal=principal,
         envelope_id=envelope.header.envelope_id,

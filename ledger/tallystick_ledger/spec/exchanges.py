@@ -17,13 +17,13 @@ from tallystick_ledger.spec.accounts import (
     check_credit_room,
     check_funds,
     check_movable,
-    move,
     own_account,
+    post,
 )
 from tallystick_ledger.spec.key_chains import check_above, is_in_time
-from tallystick_ledger.spec.refusal import Refused, found, require
+from tallystick_ledger.spec.refusal import Refused, require, require_row
 from tallystick_ledger.spec.signer_checks import (
-    Place,
+    RecordContext,
     check_key_and_scope,
     check_reference,
     check_reference_cap,
@@ -40,7 +40,7 @@ from tallystick_ledger.state_rows import (
 )
 
 
-def exchange(state: State, place: Place, record: Transfer, taken: Exchange) -> list[Effect]:
+def exchange(state: State, place: RecordContext, record: Transfer, taken: Exchange) -> list[Effect]:
     """Executes an exchange, in which the quote's maker and its taker pay each other atomically.
 
     Returns:
@@ -58,10 +58,10 @@ def exchange(state: State, place: Place, record: Transfer, taken: Exchange) -> l
     check_key_and_scope(state, place, record)
     check_reference(state, place, Group.MONEY, record.reference, unique=record.unique)
     debit = own_account(state, place.principal, record.debit_account, Code.DEBIT_NOT_FOUND)
-    credit = found(state.accounts.get(record.credit_account), Code.CREDIT_NOT_FOUND)
+    credit = require_row(state.accounts.get(record.credit_account), Code.CREDIT_NOT_FOUND)
     receiving = own_account(state, place.principal, taken.receiving_account, Code.ACCOUNT_NOT_FOUND)
     require(quote.is_for(place.principal), Code.QUOTE_NOT_FOUND)
-    row = _row_of(state, place, quote)
+    row = _verified_quote_row(state, place, quote)
     giving = own_account(state, row.maker, quote.give_account, Code.BAD_QUOTE)
     require(credit.owner == row.maker, Code.BAD_QUOTE)
     require(row.maker != place.principal, Code.SELF_TRANSFER)
@@ -84,8 +84,8 @@ def exchange(state: State, place: Place, record: Transfer, taken: Exchange) -> l
     remember_reference(state, place, Group.MONEY, record.reference, unique=record.unique)
     count(state, counting, amount)
     count(state, of_maker, output)
-    move(state, debit.account, credit.account, amount)
-    move(state, giving.account, receiving.account, output)
+    post(state, debit.account, credit.account, amount)
+    post(state, giving.account, receiving.account, output)
     state.put_exchange(replace(row, given=amounts.add(row.given, output)))
     paid = Effect(
         cause=Cause.EXCHANGE,
@@ -118,7 +118,7 @@ def check_cap(state: State, row: ExchangeRow) -> None:
     require(is_known or state.exchanges.count(row.maker) < MAX_EXCHANGES, Code.CAP_EXCEEDED)
 
 
-def _row_of(state: State, place: Place, quote: SignedExchange) -> ExchangeRow:
+def _verified_quote_row(state: State, place: RecordContext, quote: SignedExchange) -> ExchangeRow:
     """Validates an exchange quote's key and signature and returns its state row.
 
     The key must be valid on every use. The signature is verified only on the first.
@@ -126,7 +126,7 @@ def _row_of(state: State, place: Place, quote: SignedExchange) -> ExchangeRow:
     Raises:
         Refused: BAD_QUOTE.
     """
-    key = found(state.keys.get(quote.key), Code.BAD_QUOTE)
+    key = require_row(state.keys.get(quote.key), Code.BAD_QUOTE)
     is_active = key.status is KeyStatus.ACTIVE and is_in_time(key, place.timestamp_ns)
     require(is_active and key.scope in (Scope.OWNER, Scope.SPEND), Code.BAD_QUOTE)
     try:
@@ -164,7 +164,7 @@ def _check_units(
 
 def _check_limits_of_maker(
     state: State,
-    place: Place,
+    place: RecordContext,
     maker: PrincipalId,
     given: tuple[SignedExchange, AccountRow],
     output: Amount,

@@ -27,19 +27,19 @@ def prune(state: State, now_ns: TimestampNs) -> None:
     _prune_live_ids(state, now_ns)
     _prune_references(state, now_ns)
     _prune_holds(state, now_ns)
-    state.closed_channels.forget(ended_ns)
+    state.closed_channels.prune(ended_ns)
     _prune_cards(state, now_ns)
-    state.corrected_records.forget(cited_ns)
-    state.disputed_records.forget(cited_ns)
-    state.ending_mandates.forget(ended_ns)
+    state.corrected_records.prune(cited_ns)
+    state.disputed_records.prune(cited_ns)
+    state.ending_mandates.prune(ended_ns)
     for quote in state.ending_quotes.due(quoted_ns):
         state.quotes.remove(quote.quote)
         if quote.quote in state.quote_keys:
             state.quote_keys.remove(quote.quote)
-    state.ended_claims.forget(ended_ns)  # open claims are not in this schedule
-    state.settled_grants.forget(cited_ns)  # their accounts remain
-    state.ending_exchanges.forget(now_ns)
-    _prune_orders(state, now_ns)
+    state.ended_claims.prune(ended_ns)  # open claims are not in this schedule
+    state.settled_grants.prune(cited_ns)  # their accounts remain
+    state.ending_exchanges.prune(now_ns)
+    _prune_proposals(state, now_ns)
 
 
 def _prune_live_ids(state: State, now_ns: TimestampNs) -> None:
@@ -50,7 +50,7 @@ def _prune_live_ids(state: State, now_ns: TimestampNs) -> None:
 
 
 def _prune_references(state: State, now_ns: TimestampNs) -> None:
-    window_ns = state.remembering().at(now_ns)
+    window_ns = state.reference_retention().at(now_ns)
     due = takewhile(lambda row: row.timestamp_ns + window_ns < now_ns, state.references)
     for row in list(islice(due, MAX_PRUNED_ROWS)):
         state.references.remove(row.sequence_number)
@@ -68,7 +68,7 @@ def _prune_holds(state: State, now_ns: TimestampNs) -> None:
     for hold in state.ended_holds.due(ended_ns):
         debts.release_uncharged_usage(state, hold)
         if debts.allows_late_capture(state, hold, state.terms.get(hold.hold), final=True):
-            mandates.give_back(state, hold.hold, debts.uncharged(state, hold))
+            mandates.restore_cap(state, hold.hold, debts.uncharged(state, hold))
         state.holds.remove(hold.hold)
         if hold.hold in state.mandated_holds:
             state.mandated_holds.remove(hold.hold)
@@ -89,7 +89,7 @@ def _prune_cards(state: State, now_ns: TimestampNs) -> None:
             break
 
 
-def _prune_orders(state: State, now_ns: TimestampNs) -> None:
+def _prune_proposals(state: State, now_ns: TimestampNs) -> None:
     for order in list(state.orders):
         if order.timestamp_ns + ORDER_LIFETIME_NS < now_ns:
             state.orders.remove(order.proposed_at)

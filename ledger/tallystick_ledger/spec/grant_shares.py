@@ -23,7 +23,7 @@ from tallystick_ledger.limits import MAX_AMOUNT, MAX_SHARES, RATIO_UNITS
 from tallystick_ledger.records import CardTerms, Meter
 from tallystick_ledger.results import Cause, Effect
 from tallystick_ledger.spec import amounts
-from tallystick_ledger.spec.accounts import free, pay, pin
+from tallystick_ledger.spec.accounts import add_pending, post_pending, release_pending
 from tallystick_ledger.spec.state import State
 from tallystick_ledger.state_rows import (
     AccountFlags,
@@ -38,7 +38,7 @@ _NO_ORIGIN: Final = HoldId(NO_ID)
 
 
 @dataclass(frozen=True, slots=True)
-class Agreed:
+class ChargeScope:
     """The name ids of a charge's model and regions, used to decide which grants may pay.
 
     `model` is zero for a flat hold. `regions` are the permitted or actual ones, empty if
@@ -49,12 +49,12 @@ class Agreed:
     regions: tuple[bytes, ...] = ()
 
     @classmethod
-    def by_terms(cls, terms: CardTerms | None) -> Self:
+    def from_terms(cls, terms: CardTerms | None) -> Self:
         """Returns the model and regions in a hold's pricing terms. An unpriced hold has neither."""
         return cls() if terms is None else cls(terms.model, terms.regions)
 
     @classmethod
-    def by_meter(cls, record: Meter) -> Self:
+    def from_meter(cls, record: Meter) -> Self:
         region = record.usage.region
         return cls(record.model, () if region == NO_ID else (region,))
 
@@ -73,11 +73,11 @@ def split(amount: int, parts: Sequence[int], whole: int) -> list[Amount]:
     return falls
 
 
-def choose(
+def select_grants(
     state: State,
     grantee: PrincipalId,
     accounts: tuple[AccountRow, AccountRow],
-    agreed: Agreed,
+    agreed: ChargeScope,
     maximum: Amount,
     timestamp_ns: TimestampNs,
 ) -> tuple[Share, ...]:
@@ -118,7 +118,7 @@ def _is_kept(state: State, grant: GrantRow) -> bool:
     return state.rules.suspension_keeps and is_suspended
 
 
-def sources(state: State, hold: HoldRow) -> list[AccountRow]:
+def funding_accounts(state: State, hold: HoldRow) -> list[AccountRow]:
     """Returns the accounts behind a hold: the payer's, and those of its grants' sponsors."""
     row = state.shares.get(hold.hold) if hold.is_open else None
     # A grant that has paid its whole share can be pruned while the hold is still open.
@@ -139,7 +139,9 @@ def _divide(maximum: Amount, offers: Sequence[Share]) -> tuple[Share, ...]:
     return tuple(shares)
 
 
-def _is_earmarked(state: State, grant: GrantRow, provider: PrincipalId, agreed: Agreed) -> bool:
+def _is_earmarked(
+    state: State, grant: GrantRow, provider: PrincipalId, agreed: ChargeScope
+) -> bool:
     """Returns whether a grant's restrictions allow this provider, model and regions."""
     if provider == grant.grantee or _are_related(state, grant, provider):
         return False
@@ -158,7 +160,9 @@ def _are_related(state: State, grant: GrantRow, provider: PrincipalId) -> bool:
     return (grant.registrar, first, second) in state.relations
 
 
-def pin_hold(state: State, index: int, hold: HoldRow, parts: tuple[Share, ...]) -> list[Effect]:
+def reserve_shares(
+    state: State, index: int, hold: HoldRow, parts: tuple[Share, ...]
+) -> list[Effect]:
     """Reserves each grant's share of a new hold and returns the PIN effects that record it.
 
     The payer's part is already reserved. Its effect comes first, even if it is 0. Without grants
@@ -169,7 +173,7 @@ def pin_hold(state: State, index: int, hold: HoldRow, parts: tuple[Share, ...]) 
     own = Amount(hold.maximum - sum(share.maximum for share in parts))
     effects = [_effect(hold, Cause.PIN, index, own)]
     for share in parts:
-        pin(state, grant_account(share.grant), hold.payee_account, share.maximum)
+        add_pending(state, grant_account(share.grant), hold.payee_account, share.maximum)
         effects.append(_effect(hold, Cause.PIN, index, share.maximum, share.grant))
     state.shares.put(hold.hold, SharesRow(hold.hold, hold.maximum, parts))
     return effects
@@ -186,7 +190,7 @@ def pay_hold(
     row = state.shares.get(hold.hold)
     shares = () if row is None else row.shares
     paid = [share.paid for share in shares]
-    due = [] if row is None else _due(row, amount)
+    due = [] if row is None else _cumulative_shares(row, amount)
     own = amount - sum(due) - (hold.captured - sum(paid))
     effects = [_pay(state, hold, Cause.CAPTURE, index, Amount(own))]
     for share, before, after in zip(shares, paid, due, strict=True):
@@ -202,7 +206,7 @@ def pay_hold(
     return effects
 
 
-def paying_beyond(
+def add_overrun(
     index: int, hold: HoldRow, effects: list[Effect], available: Amount
 ) -> list[Effect]:
     """Adds the amount paid above the hold's maximum to the payer's CAPTURE effect."""
@@ -210,7 +214,7 @@ def paying_beyond(
     return [replace(own, amount=amounts.add(own.amount, available), beyond=available), *granted]
 
 
-def free_hold(
+def release_shares(
     state: State, cause: Cause, index: int, hold: HoldRow, timestamp_ns: TimestampNs
 ) -> list[Effect]:
     """Releases a hold's remainder to the payer and to the grants that funded it.
@@ -222,22 +226,24 @@ def free_hold(
     row = state.shares.get(hold.hold)
     shares = () if row is None else row.shares
     own = hold.rest - sum(share.rest for share in shares)
-    free(state, hold.payer_account, hold.payee_account, Amount(own))
+    release_pending(state, hold.payer_account, hold.payee_account, Amount(own))
     is_told = own > 0 or cause is Cause.EXPIRY
     effects = [_effect(hold, cause, index, Amount(own))] if is_told else []
     for share in shares:
         if share.rest > 0:
             rest = Amount(share.rest)
-            free(state, grant_account(share.grant), hold.payee_account, rest)
+            release_pending(state, grant_account(share.grant), hold.payee_account, rest)
             effects.append(_effect(hold, cause, index, rest, share.grant))
             grant = state.grants[share.grant]
             if not grant.is_open:
-                effects.append(give_back(state, grant, rest, Cause.GRANT_RETURN, index))
+                effects.append(return_to_sponsor(state, grant, rest, Cause.GRANT_RETURN, index))
                 settle(state, share.grant, timestamp_ns)
     return effects
 
 
-def give_back(state: State, grant: GrantRow, amount: Amount, cause: Cause, index: int) -> Effect:
+def return_to_sponsor(
+    state: State, grant: GrantRow, amount: Amount, cause: Cause, index: int
+) -> Effect:
     """Moves money from a grant back to its sponsor's account, as much as fits without overflow."""
     pool = state.accounts[grant.pool_account]
     room = MAX_AMOUNT - pool.credits_posted - pool.credit_limit
@@ -266,7 +272,7 @@ def settle(state: State, grant_id: GrantId, timestamp_ns: TimestampNs) -> None:
         state.put_grant(replace(grant, settled_at_ns=timestamp_ns))
 
 
-def _due(row: SharesRow, amount: Amount) -> list[Amount]:
+def _cumulative_shares(row: SharesRow, amount: Amount) -> list[Amount]:
     """Returns each grant's cumulative share once `amount` has been captured.
 
     The payer alone pays any amount that EXTEND added to the initial maximum.
@@ -284,7 +290,7 @@ def _pay(
     grant: GrantId | None = None,
 ) -> Effect:
     source = hold.payer_account if grant is None else grant_account(grant)
-    pay(state, source, hold.payee_account, amount)
+    post_pending(state, source, hold.payee_account, amount)
     return _effect(hold, cause, index, amount, grant)
 
 

@@ -35,10 +35,10 @@ from tallystick_ledger.spec.accounts import (
     check_movable,
     own_account,
 )
-from tallystick_ledger.spec.grant_shares import give_back, settle
-from tallystick_ledger.spec.refusal import found, require
+from tallystick_ledger.spec.grant_shares import return_to_sponsor, settle
+from tallystick_ledger.spec.refusal import require, require_row
 from tallystick_ledger.spec.signer_checks import (
-    Place,
+    RecordContext,
     check_key_and_scope,
     check_reference,
     check_reference_cap,
@@ -58,7 +58,7 @@ from tallystick_ledger.state_rows import (
 _NEVER = TimestampNs(0)
 
 
-def list_(state: State, place: Place, record: List) -> list[Effect]:
+def list_(state: State, place: RecordContext, record: List) -> list[Effect]:
     """Executes LIST, which stores an immutable set of ids.
 
     Raises:
@@ -74,7 +74,7 @@ def list_(state: State, place: Place, record: List) -> list[Effect]:
     return []
 
 
-def grant(state: State, place: Place, record: Grant) -> list[Effect]:
+def grant(state: State, place: RecordContext, record: Grant) -> list[Effect]:
     """Executes GRANT, which moves money from the sponsor's account into a new grant.
 
     Returns:
@@ -140,7 +140,7 @@ def grant(state: State, place: Place, record: Grant) -> list[Effect]:
             status=GrantStatus.OPEN,
         )
     )
-    return [_funding(place.index, pool, grant_id, amount)]
+    return [_funding_effect(place.index, pool, grant_id, amount)]
 
 
 def _check_room(state: State, sponsor: PrincipalId, grantee: PrincipalId) -> None:
@@ -152,7 +152,7 @@ def _check_room(state: State, sponsor: PrincipalId, grantee: PrincipalId) -> Non
         require(len(own) < limits.MAX_SPONSOR_GRANTS, Code.CAP_EXCEEDED)
 
 
-def claw_back(state: State, place: Place, record: ClawBack) -> list[Effect]:
+def claw_back(state: State, place: RecordContext, record: ClawBack) -> list[Effect]:
     """Executes CLAW_BACK, which ends a grant and returns its unreserved funds.
 
     Reserved funds are returned as their holds close.
@@ -165,7 +165,7 @@ def claw_back(state: State, place: Place, record: ClawBack) -> list[Effect]:
             than the sponsor and the grantee; NOT_SPONSOR; GRANT_ENDED.
     """
     check_key_and_scope(state, place, record)
-    row = found(state.grants.get(record.grant), Code.GRANT_NOT_FOUND)
+    row = require_row(state.grants.get(record.grant), Code.GRANT_NOT_FOUND)
     sponsor = state.accounts[row.pool_account].owner
     require(place.principal in (sponsor, row.grantee), Code.GRANT_NOT_FOUND)
     may_end = place.principal == sponsor or state.rules.grantees_return
@@ -173,10 +173,10 @@ def claw_back(state: State, place: Place, record: ClawBack) -> list[Effect]:
     require(row.is_live(place.timestamp_ns), Code.GRANT_ENDED)
 
     at_ns, index = place.timestamp_ns, place.index
-    return [_end(state, row, GrantStatus.CLAWED_BACK, Cause.CLAW_BACK, at_ns, index)]
+    return [_end_grant(state, row, GrantStatus.CLAWED_BACK, Cause.CLAW_BACK, at_ns, index)]
 
 
-def relation(state: State, place: Place, record: Relation) -> list[Effect]:
+def relation(state: State, place: RecordContext, record: Relation) -> list[Effect]:
     """Executes RELATION, which declares or withdraws a relation between two principals.
 
     Existing holds are not affected.
@@ -217,11 +217,11 @@ def sweep(state: State, timestamp_ns: TimestampNs, index: int, limit: int) -> li
         if row is None or row.expires_at_ns > timestamp_ns:
             break
         ended = GrantStatus.EXPIRED, Cause.GRANT_RETURN
-        effects.append(_end(state, row, *ended, timestamp_ns, index))
+        effects.append(_end_grant(state, row, *ended, timestamp_ns, index))
     return effects
 
 
-def _end(
+def _end_grant(
     state: State,
     row: GrantRow,
     status: GrantStatus,
@@ -232,12 +232,12 @@ def _end(
     """Ends a grant and returns its available balance to the sponsor's account."""
     state.put_grant(replace(row, status=status, ended_at_ns=timestamp_ns))
     available = Amount(state.accounts[grant_account(row.grant)].available)
-    effect = give_back(state, row, available, cause, index)
+    effect = return_to_sponsor(state, row, available, cause, index)
     settle(state, row.grant, timestamp_ns)
     return effect
 
 
-def _funding(index: int, pool: AccountRow, grant_id: GrantId, amount: Amount) -> Effect:
+def _funding_effect(index: int, pool: AccountRow, grant_id: GrantId, amount: Amount) -> Effect:
     return Effect(
         cause=Cause.GRANT,
         record_index=index,

@@ -21,15 +21,15 @@ from tallystick_ledger.records import (
 from tallystick_ledger.results import Cause, Effect
 from tallystick_ledger.spec import amounts, card_pricing, debts, grant_shares, mandates, quotes
 from tallystick_ledger.spec.accounts import (
+    add_pending,
     check_credit_room,
     check_funds,
     check_not_suspended_self_payment,
     check_open,
-    pin,
 )
-from tallystick_ledger.spec.refusal import found, require
+from tallystick_ledger.spec.refusal import require, require_row
 from tallystick_ledger.spec.signer_checks import (
-    Place,
+    RecordContext,
     check_key_and_scope,
 )
 from tallystick_ledger.spec.spending import check_limits, count, reduce_held_usage
@@ -45,7 +45,7 @@ from tallystick_ledger.state_rows import (
 _ENDED_BY_PAYEE: Final = (HoldStatus.CAPTURED, HoldStatus.RELEASED)
 
 
-def extend(state: State, place: Place, record: Extend) -> list[Effect]:
+def extend(state: State, place: RecordContext, record: Extend) -> list[Effect]:
     """Executes EXTEND, which raises a hold's maximum or postpones its expiry.
 
     Raises:
@@ -74,7 +74,7 @@ def extend(state: State, place: Place, record: Extend) -> list[Effect]:
     if mandate is not None:
         mandates.check_lifetime(place, mandate, record.expires_at_ns)
         mandates.check_covers(mandate, additional, hold.maximum)
-    quote = _quote_of(state, hold) if additional else None
+    quote = _hold_quote(state, hold) if additional else None
     if quote is not None:
         quotes.check_key(state, place, quote)
         quotes.check_not_expired(place, quote)
@@ -85,18 +85,18 @@ def extend(state: State, place: Place, record: Extend) -> list[Effect]:
     require(amounts.fits(payee.credits_pending + additional), Code.AMOUNT_OVERFLOW)
 
     count(state, counting, additional, pin=hold.hold)
-    pin(state, hold.payer_account, hold.payee_account, additional)
+    add_pending(state, hold.payer_account, hold.payee_account, additional)
     maximum = amounts.add(hold.maximum, additional)
     expires_at_ns = record.expires_at_ns or hold.expires_at_ns
     state.put_hold(replace(hold, maximum=maximum, expires_at_ns=expires_at_ns))
     if mandate is not None:
-        mandates.use(state, mandate, additional)
+        mandates.consume_cap(state, mandate, additional)
     if quote is not None:
         quotes.redeem(state, quote, additional)
     return []
 
 
-def capture(state: State, place: Place, record: Capture) -> list[Effect]:
+def capture(state: State, place: RecordContext, record: Capture) -> list[Effect]:
     """Executes CAPTURE, which charges a hold up to a total. A FINAL capture closes the hold.
 
     Returns:
@@ -117,9 +117,11 @@ def capture(state: State, place: Place, record: Capture) -> list[Effect]:
     require((terms is None) == (record.usage is None), Code.HOLD_MODE)
     crossing = _named_destination(state, hold, record)
     amount = (
-        Amount(record.amount) if terms is None else card_pricing.billed(hold, terms, record.amount)
+        Amount(record.amount)
+        if terms is None
+        else card_pricing.billed_amount(hold, terms, record.amount)
     )
-    charged = debts.charged(hold, terms)
+    charged = debts.total_charged(hold, terms)
     is_late = debts.allows_late_capture(state, hold, terms, final=record.final)
     is_same = amount == charged and (crossing is None or crossing.delivered == record.delivered)
     if is_same and (is_late or hold.status is HoldStatus.CAPTURED):
@@ -130,12 +132,12 @@ def capture(state: State, place: Place, record: Capture) -> list[Effect]:
         _check_open_and_not_due(hold, place.timestamp_ns)
     payee = state.accounts[hold.payee_account]
     check_open(payee)
-    for source in grant_shares.sources(state, hold):
+    for source in grant_shares.funding_accounts(state, hold):
         check_not_suspended_self_payment(state, source, payee)
     if terms is not None and record.usage is not None:
         card_pricing.check_price(state, hold, terms, record.usage, record.amount)
     require(amount >= charged, Code.CAPTURE_LOWERED)
-    require(amount <= debts.limit(hold, terms), Code.CAPTURE_EXCEEDS_HOLD)
+    require(amount <= debts.charge_limit(hold, terms), Code.CAPTURE_EXCEEDS_HOLD)
     parts = debts.split(state, hold, amounts.subtract(amount, charged))
     may_owe = hold.hold not in state.mandated_holds
     require(parts.claimed == 0 or may_owe, Code.INSUFFICIENT_FUNDS)
@@ -148,19 +150,19 @@ def capture(state: State, place: Place, record: Capture) -> list[Effect]:
         effects = grant_shares.pay_hold(state, place.index, hold, captured, place.timestamp_ns)
         hold = state.holds[hold.hold]
         reduce_held_usage(state, hold.hold, amounts.subtract(hold.maximum, hold.captured))
-    debts.charge_beyond(state, hold, parts)
+    debts.charge_overrun(state, hold, parts)
     if parts.available > 0:
-        effects = grant_shares.paying_beyond(place.index, hold, effects, parts.available)
-    effects = [replace(effect, card=card_pricing.card_of(terms)) for effect in effects]
+        effects = grant_shares.add_overrun(place.index, hold, effects, parts.available)
+    effects = [replace(effect, card=card_pricing.pricing_card_id(terms)) for effect in effects]
     effects += debts.add_claim(state, place, hold, parts.claimed)
     if crossing is not None:
         state.destinations.put(hold.hold, replace(crossing, delivered=record.delivered))
     if record.final and not is_late:
-        effects += _end_by_payee(state, place, hold.hold, HoldStatus.CAPTURED)
+        effects += _close_by_payee(state, place, hold.hold, HoldStatus.CAPTURED)
     return effects
 
 
-def release(state: State, place: Place, record: Release) -> list[Effect]:
+def release(state: State, place: RecordContext, record: Release) -> list[Effect]:
     """Executes RELEASE, which closes a hold and releases its remainder.
 
     Returns:
@@ -174,7 +176,7 @@ def release(state: State, place: Place, record: Release) -> list[Effect]:
     hold = _hold_of_payee(state, place, record.hold)
     _check_open_and_not_due(hold, place.timestamp_ns)
 
-    return _end_by_payee(state, place, hold.hold, HoldStatus.RELEASED)
+    return _close_by_payee(state, place, hold.hold, HoldStatus.RELEASED)
 
 
 def sweep(
@@ -184,14 +186,14 @@ def sweep(
 
     Holds expire in order of (expires_at_ns, id), before the record at `index` runs. Each yields one
     EXPIRY effect for the payer's remainder, even if it is 0, followed by the effects for grants
-    from `shares.free_hold`.
+    from `shares.release_shares`.
     """
     effects: list[Effect] = []
     for swept in range(limit):
         hold = state.expiring_holds.first()
         if hold is None or hold.expires_at_ns > timestamp_ns:
             return swept, effects
-        effects += _end(state, Cause.EXPIRY, index, hold, HoldStatus.EXPIRED, timestamp_ns)
+        effects += _close_hold(state, Cause.EXPIRY, index, hold, HoldStatus.EXPIRED, timestamp_ns)
     return limit, effects
 
 
@@ -205,20 +207,20 @@ def _named_destination(state: State, hold: HoldRow, record: Capture) -> Destinat
     """
     if record.destination is None:
         return None
-    row = found(state.destinations.get(hold.hold), Code.HOLD_MODE)
+    row = require_row(state.destinations.get(hold.hold), Code.HOLD_MODE)
     require(row.destination == record.destination, Code.HOLD_MODE)
     require(row.delivered != 0 or hold.captured == 0, Code.HOLD_MODE)
     return row
 
 
-def _quote_of(state: State, hold: HoldRow) -> QuoteRow | None:
+def _hold_quote(state: State, hold: HoldRow) -> QuoteRow | None:
     if hold.mode is not ReserveMode.QUOTE:
         return None
     return state.quotes[QuoteId(state.terms[hold.hold].card)]
 
 
 def _hold_to_extend(
-    state: State, place: Place, record: Extend
+    state: State, place: RecordContext, record: Extend
 ) -> tuple[HoldRow, MandateRow | None]:
     """Returns the hold that the signer may extend, and its mandate if it has one.
 
@@ -228,28 +230,28 @@ def _hold_to_extend(
     """
     if record.is_mandated:
         hold = _hold_of_payee(state, place, record.hold)
-        return hold, found(mandates.of_hold(state, hold.hold), Code.MANDATE_NOT_FOUND)
+        return hold, require_row(mandates.hold_mandate(state, hold.hold), Code.MANDATE_NOT_FOUND)
     hold = _hold_of_payer(state, place, record.hold)
     require(hold.hold not in state.mandated_holds, Code.NOT_PAYEE)
     return hold, None
 
 
-def _hold_of_payee(state: State, place: Place, hold_id: HoldId) -> HoldRow:
+def _hold_of_payee(state: State, place: RecordContext, hold_id: HoldId) -> HoldRow:
     """Returns a hold of which the signer is the payee."""
     hold = _hold_of_party(state, place, hold_id)
     require(state.accounts[hold.payee_account].owner == place.principal, Code.NOT_PAYEE)
     return hold
 
 
-def _hold_of_payer(state: State, place: Place, hold_id: HoldId) -> HoldRow:
+def _hold_of_payer(state: State, place: RecordContext, hold_id: HoldId) -> HoldRow:
     """Returns a hold of which the signer is the payer."""
     hold = _hold_of_party(state, place, hold_id)
     require(state.accounts[hold.payer_account].owner == place.principal, Code.NOT_PAYER)
     return hold
 
 
-def _hold_of_party(state: State, place: Place, hold_id: HoldId) -> HoldRow:
-    hold = found(state.holds.get(hold_id), Code.HOLD_NOT_FOUND)
+def _hold_of_party(state: State, place: RecordContext, hold_id: HoldId) -> HoldRow:
+    hold = require_row(state.holds.get(hold_id), Code.HOLD_NOT_FOUND)
     parties = (hold.payer_account, hold.payee_account)
     owners = [state.accounts[account].owner for account in parties]
     require(place.principal in owners, Code.HOLD_NOT_FOUND)
@@ -262,12 +264,14 @@ def _check_open_and_not_due(hold: HoldRow, timestamp_ns: TimestampNs) -> None:
     require(hold.expires_at_ns > timestamp_ns, Code.HOLD_EXPIRED)
 
 
-def _end_by_payee(state: State, place: Place, hold: HoldId, status: HoldStatus) -> list[Effect]:
+def _close_by_payee(
+    state: State, place: RecordContext, hold: HoldId, status: HoldStatus
+) -> list[Effect]:
     row, at_ns = state.holds[hold], place.timestamp_ns
-    return _end(state, Cause.RELEASE, place.index, row, status, at_ns)
+    return _close_hold(state, Cause.RELEASE, place.index, row, status, at_ns)
 
 
-def _end(
+def _close_hold(
     state: State,
     cause: Cause,
     index: int,
@@ -276,12 +280,12 @@ def _end(
     timestamp_ns: TimestampNs,
 ) -> list[Effect]:
     """Closes a hold and returns its remainder to the payer, grants, limits and mandate."""
-    effects = grant_shares.free_hold(state, cause, index, hold, timestamp_ns)
+    effects = grant_shares.release_shares(state, cause, index, hold, timestamp_ns)
     ended = replace(hold, status=status, ended_at_ns=timestamp_ns)
     if debts.allows_late_capture(state, ended, state.terms.get(hold.hold), final=True):
         reduce_held_usage(state, hold.hold, Amount(0))
     else:
         debts.release_uncharged_usage(state, ended)
-        mandates.give_back(state, hold.hold, debts.uncharged(state, ended))
+        mandates.restore_cap(state, hold.hold, debts.uncharged(state, ended))
     state.put_hold(ended)
     return effects

@@ -34,36 +34,36 @@ def revoke(
     state.keys.put(key.key, changed)
 
 
-def line_of(state: State, key: PublicKey) -> PublicKey:
+def rotation_root(state: State, key: PublicKey) -> PublicKey:
     """Returns the original key from which `key` descends by rotation, which may be itself."""
     row = state.lines.get(key)
     return key if row is None else row.line
 
 
-def parent_of(state: State, line: PublicKey) -> PublicKey | None:
+def delegation_parent(state: State, line: PublicKey) -> PublicKey | None:
     """Returns the delegation parent that a key and its replacements share, or None."""
     row = state.lines.get(line)
     return None if row is None or row.parent == NO_KEY else row.parent
 
 
-def chain_of(state: State, key: PublicKey) -> list[PublicKey]:
+def delegation_chain(state: State, key: PublicKey) -> list[PublicKey]:
     """Returns the rotation chains of `key` and of its delegation ancestors, nearest first. A
     rotation chain is a key and its replacements.
     """
-    chain = [line_of(state, key)]
-    while (parent := parent_of(state, chain[-1])) is not None:
+    chain = [rotation_root(state, key)]
+    while (parent := delegation_parent(state, chain[-1])) is not None:
         chain.append(parent)
     return chain
 
 
-def keys_of(state: State, line: PublicKey) -> list[KeyRow]:
+def rotation_keys(state: State, line: PublicKey) -> list[KeyRow]:
     others = [row.key for row in state.lines.members(line) if row.key != line]
     return [state.keys[key] for key in (line, *others)]
 
 
 def newer_keys(state: State, key: KeyRow) -> list[KeyRow]:
     """Returns the keys that succeeded `key` in its rotation chain."""
-    keys = keys_of(state, line_of(state, key.key))
+    keys = rotation_keys(state, rotation_root(state, key.key))
     return [row for row in keys if row.registered_at > key.registered_at]
 
 
@@ -79,8 +79,8 @@ def check_above(state: State, key: PublicKey, timestamp_ns: TimestampNs) -> None
         Refused: KEY_REVOKED or KEY_EXPIRED, according to the newest key of the nearest ancestor
             that has no active key.
     """
-    for line in chain_of(state, key)[1:]:
-        keys = keys_of(state, line)
+    for line in delegation_chain(state, key)[1:]:
+        keys = rotation_keys(state, line)
         if any(is_active(row, timestamp_ns) for row in keys):
             continue
         newest = max(keys, key=lambda row: row.registered_at)
@@ -88,9 +88,9 @@ def check_above(state: State, key: PublicKey, timestamp_ns: TimestampNs) -> None
         raise Refused(Code.KEY_REVOKED if is_revoked else Code.KEY_EXPIRED)
 
 
-def join(state: State, key: PublicKey, predecessor: PublicKey) -> None:
+def link_rotated_key(state: State, key: PublicKey, predecessor: PublicKey) -> None:
     """Adds a key to the rotation chain of the key that it replaces."""
-    state.lines.put(key, LineRow(key, line_of(state, predecessor)))
+    state.lines.put(key, LineRow(key, rotation_root(state, predecessor)))
 
 
 def set_parent(state: State, line: PublicKey, parent: PublicKey | None) -> None:

@@ -16,15 +16,20 @@ from tallystick_ledger.limits import (
     MIN_LINE_KEYS,
 )
 from tallystick_ledger.records import LimitTarget
-from tallystick_ledger.spec.key_chains import chain_of, is_active, keys_of, line_of
+from tallystick_ledger.spec.key_chains import (
+    delegation_chain,
+    is_active,
+    rotation_keys,
+    rotation_root,
+)
 from tallystick_ledger.spec.refusal import require
-from tallystick_ledger.spec.signer_checks import Place
+from tallystick_ledger.spec.signer_checks import RecordContext
 from tallystick_ledger.spec.state import State
 from tallystick_ledger.state_rows import ForgottenKeyRow, KeyRow
 
 
-def room_for_key(
-    state: State, place: Place, principal: PrincipalId, *, by_owner: bool = True
+def check_key_quota(
+    state: State, place: RecordContext, principal: PrincipalId, *, by_owner: bool = True
 ) -> KeyRow | None:
     """Checks a principal's key quotas and returns the key to evict, if one is needed.
 
@@ -32,8 +37,8 @@ def room_for_key(
     cannot exhaust its quota. Since version 3, each rotation chain may use only part of the quota.
 
     Returns:
-        The key to `forget` if the record passes its other checks, or None. Evicting at most one key
-        bounds the cost of a record.
+        The key to evict if the record passes its other checks, or None. Evicting at most one
+        key bounds the cost of a record.
 
     Raises:
         Refused: CAP_EXCEEDED.
@@ -49,19 +54,21 @@ def room_for_key(
         require(active < cap, Code.CAP_EXCEEDED)
     cap_of_all = cap * (ENDED_KEYS_FACTOR if by_owner else ENDED_KEYS_FACTOR - 1)
     cap_of_line = max(MIN_LINE_KEYS, cap // LINE_KEYS_DIVISOR)
-    line = [] if by_owner else keys_of(state, line_of(state, place.signing_key))
+    line = [] if by_owner else rotation_keys(state, rotation_root(state, place.signing_key))
     if count < cap_of_all and len(line) < cap_of_line:
         return None
     searches = state.key_searches.get(principal, 0)
     require(rules.keys_are_forgotten and searches < MAX_KEY_SEARCHES, Code.CAP_EXCEEDED)
     state.key_searches[principal] = searches + 1  # counts even if the envelope is rolled back
-    spare = _spare(state, principal, place.timestamp_ns)
+    spare = _evictable_keys(state, principal, place.timestamp_ns)
     require(count - len(spare) < cap_of_all, Code.CAP_EXCEEDED)
     require(len([row for row in line if row not in spare]) < cap_of_line, Code.CAP_EXCEEDED)
-    return _oldest(state, principal, spare)
+    return _oldest_evictable(state, principal, spare)
 
 
-def _spare(state: State, principal: PrincipalId, timestamp_ns: TimestampNs) -> list[KeyRow]:
+def _evictable_keys(
+    state: State, principal: PrincipalId, timestamp_ns: TimestampNs
+) -> list[KeyRow]:
     """Returns a principal's inactive keys that are eligible for eviction.
 
     A rotation chain's keys are eligible once neither it nor a descendant has an active key, since a
@@ -70,7 +77,7 @@ def _spare(state: State, principal: PrincipalId, timestamp_ns: TimestampNs) -> l
     """
     keys = state.keys.members(principal)
     active = [key for key in keys if is_active(key, timestamp_ns)]
-    living = {line for key in active for line in chain_of(state, key.key)}
+    living = {line for key in active for line in delegation_chain(state, key.key)}
     pending = state.recoveries.get(principal)
     kept = {NO_KEY if pending is None else pending.recovery_key, *living}
     return [
@@ -79,13 +86,13 @@ def _spare(state: State, principal: PrincipalId, timestamp_ns: TimestampNs) -> l
         if key not in active
         and key.key not in kept
         and (
-            line_of(state, key.key) not in living
-            or _ended_ns(state, key) + KEY_MEMORY_NS < timestamp_ns
+            rotation_root(state, key.key) not in living
+            or _inactive_since_ns(state, key) + KEY_MEMORY_NS < timestamp_ns
         )
     ]
 
 
-def _oldest(state: State, principal: PrincipalId, spare: list[KeyRow]) -> KeyRow | None:
+def _oldest_evictable(state: State, principal: PrincipalId, spare: list[KeyRow]) -> KeyRow | None:
     """Returns the oldest evictable key to which no other key refers."""
     rows = [state.lines.get(key.key) for key in state.keys.members(principal)]
     needed = {row.line for row in rows if row is not None and row.line != row.key}
@@ -94,7 +101,7 @@ def _oldest(state: State, principal: PrincipalId, spare: list[KeyRow]) -> KeyRow
     return min(free, key=lambda key: (key.registered_at, key.key), default=None)
 
 
-def _ended_ns(state: State, key: KeyRow) -> int:
+def _inactive_since_ns(state: State, key: KeyRow) -> int:
     """Returns the time from which an inactive key's wait for eviction is counted.
 
     Rules version 2 did not record revocation times, so the upgrade time is used for those keys.
@@ -105,7 +112,7 @@ def _ended_ns(state: State, key: KeyRow) -> int:
     return key.until_ns
 
 
-def forget(state: State, key: KeyRow | None) -> None:
+def evict_key(state: State, key: KeyRow | None) -> None:
     """Evicts a key with its limits, leaving a tombstone that prevents its reuse."""
     if key is None:
         return

@@ -10,13 +10,13 @@ from tallystick_ledger.limits import MAX_U64
 from tallystick_ledger.records import Recover, Scope, Veto
 from tallystick_ledger.results import Effect
 from tallystick_ledger.spec.key_chains import revoke
-from tallystick_ledger.spec.refusal import found, require
-from tallystick_ledger.spec.signer_checks import Place, check_key_and_scope
+from tallystick_ledger.spec.refusal import require, require_row
+from tallystick_ledger.spec.signer_checks import RecordContext, check_key_and_scope
 from tallystick_ledger.spec.state import State
 from tallystick_ledger.state_rows import KeyRow, KeyStatus, RecoveryRow
 
 
-def recover(state: State, place: Place, record: Recover) -> list[Effect]:
+def recover(state: State, place: RecordContext, record: Recover) -> list[Effect]:
     """Executes RECOVER, which schedules the replacement of a principal's OWNER keys.
 
     Raises:
@@ -41,7 +41,7 @@ def recover(state: State, place: Place, record: Recover) -> list[Effect]:
     return []
 
 
-def veto(state: State, place: Place, record: Veto) -> list[Effect]:
+def veto(state: State, place: RecordContext, record: Veto) -> list[Effect]:
     """Executes VETO, which cancels a key recovery and revokes the key that started it.
 
     Raises:
@@ -49,7 +49,7 @@ def veto(state: State, place: Place, record: Veto) -> list[Effect]:
             this key, or if it is already due.
     """
     check_key_and_scope(state, place, record)
-    row = found(state.recoveries.get(place.principal), Code.RECOVERY_NOT_FOUND)
+    row = require_row(state.recoveries.get(place.principal), Code.RECOVERY_NOT_FOUND)
     is_in_time = row.key == record.key and row.due_ns > place.timestamp_ns
     require(is_in_time, Code.RECOVERY_NOT_FOUND)
 
@@ -71,12 +71,12 @@ def sweep(
         row = state.next_to_recover()
         if row is None or row.due_ns > timestamp_ns:
             break
-        _take_effect(state, row, sequence_number, timestamp_ns)
+        _complete_recovery(state, row, sequence_number, timestamp_ns)
         count += 1
     return count
 
 
-def _take_effect(
+def _complete_recovery(
     state: State, row: RecoveryRow, sequence_number: SequenceNumber, timestamp_ns: TimestampNs
 ) -> None:
     state.recoveries.remove(row.principal)

@@ -18,10 +18,10 @@ from tallystick_ledger.records import Limit, LimitOperation, LimitTarget, Zone
 from tallystick_ledger.results import Effect
 from tallystick_ledger.spec.accounts import own_account
 from tallystick_ledger.spec.delegation import check_ancestor_or_owner, is_spend, own_spend_key
-from tallystick_ledger.spec.key_chains import line_of
-from tallystick_ledger.spec.proposals import agree
-from tallystick_ledger.spec.refusal import found, require
-from tallystick_ledger.spec.signer_checks import Place, check_key_and_scope
+from tallystick_ledger.spec.key_chains import rotation_root
+from tallystick_ledger.spec.proposals import record_approval
+from tallystick_ledger.spec.refusal import require, require_row
+from tallystick_ledger.spec.signer_checks import RecordContext, check_key_and_scope
 from tallystick_ledger.spec.spending import current_window, end_of_window
 from tallystick_ledger.spec.state import State
 from tallystick_ledger.state_rows import LimitRow, ZoneRow
@@ -29,7 +29,7 @@ from tallystick_ledger.state_rows.limit import limit_key
 from tallystick_ledger.time_zones import zone_id
 
 
-def limit(state: State, place: Place, record: Limit) -> list[Effect]:
+def limit(state: State, place: RecordContext, record: Limit) -> list[Effect]:
     """Executes LIMIT, which sets or removes a spending limit.
 
     Raises:
@@ -39,7 +39,7 @@ def limit(state: State, place: Place, record: Limit) -> list[Effect]:
     """
     check_key_and_scope(state, place, record)
     require(record.unit in state.units, Code.UNIT_NOT_FOUND)
-    subject = _subject(state, place, record)
+    subject = _authorized_subject(state, place, record)
     require(record.zone == NO_ID or record.zone in state.zones, Code.ZONE_NOT_FOUND)
     if record.target in (LimitTarget.ACCOUNT, LimitTarget.PAYEE):
         account = state.accounts[AccountId(record.subject[:ID_BYTES])]
@@ -54,7 +54,7 @@ def limit(state: State, place: Place, record: Limit) -> list[Effect]:
         if old is not None:
             state.limits.remove(key)
         return []
-    row = _row(state, place, record, subject, old)
+    row = _build_limit_row(state, place, record, subject, old)
     if old is None:
         require(state.limits.count(place.principal) < MAX_LIMITS, Code.CAP_EXCEEDED)
 
@@ -62,14 +62,14 @@ def limit(state: State, place: Place, record: Limit) -> list[Effect]:
     return []
 
 
-def zone(state: State, place: Place, record: Zone) -> list[Effect]:
+def zone(state: State, place: RecordContext, record: Zone) -> list[Effect]:
     """Executes ZONE, which publishes or replaces a time zone table.
 
     Limit windows that have already started keep their end time.
 
     Raises:
         Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; ZONE_STATE; CAP_EXCEEDED.
-        Awaited: More operators must sign the proposal.
+        ApprovalsPending: More operators must sign the proposal.
     """
     check_key_and_scope(state, place, record)
     zone_key = zone_id(state.ledger_id, record.name)
@@ -78,13 +78,13 @@ def zone(state: State, place: Place, record: Zone) -> list[Effect]:
     require(record.version == version, Code.ZONE_STATE)
     if old is None:
         require(len(state.zones) < MAX_ZONES, Code.CAP_EXCEEDED)
-    agree(state, place)
+    record_approval(state, place)
 
     state.zones.put(zone_key, ZoneRow(zone_key, record.name, record.version, record.table))
     return []
 
 
-def _subject(state: State, place: Place, record: Limit) -> bytes:
+def _authorized_subject(state: State, place: RecordContext, record: Limit) -> bytes:
     """Checks that the signer may set a spending limit on the record's subject, and returns the id
     under which that subject is stored.
 
@@ -98,19 +98,19 @@ def _subject(state: State, place: Place, record: Limit) -> bytes:
         key = PublicKey(record.subject)
         own_spend_key(state, place, key, or_meter=state.rules.returns_count)
         check_ancestor_or_owner(state, place, key)
-        return line_of(state, key)
+        return rotation_root(state, key)
     first, second = record.subject[:ID_BYTES], record.subject[ID_BYTES:]
     if record.target is LimitTarget.PRINCIPAL:
         require(first == place.principal, Code.PRINCIPAL_MISMATCH)
         return record.subject
     own_account(state, place.principal, AccountId(first), Code.ACCOUNT_NOT_FOUND)
     if record.target is LimitTarget.PAYEE:
-        found(state.accounts.get(AccountId(second)), Code.CREDIT_NOT_FOUND)
+        require_row(state.accounts.get(AccountId(second)), Code.CREDIT_NOT_FOUND)
     return record.subject
 
 
-def _row(
-    state: State, place: Place, record: Limit, subject: bytes, old: LimitRow | None
+def _build_limit_row(
+    state: State, place: RecordContext, record: Limit, subject: bytes, old: LimitRow | None
 ) -> LimitRow:
     """Builds a limit's new row, keeping the usage counted by an existing limit.
 

@@ -19,15 +19,15 @@ from tallystick_ledger.records import Mandate, MandateEnd, Meter, Reserve
 from tallystick_ledger.results import Effect
 from tallystick_ledger.spec import amounts, card_pricing
 from tallystick_ledger.spec.accounts import check_movable, own_account
-from tallystick_ledger.spec.refusal import found, require
-from tallystick_ledger.spec.signer_checks import Place, check_key_and_scope
+from tallystick_ledger.spec.refusal import require, require_row
+from tallystick_ledger.spec.signer_checks import RecordContext, check_key_and_scope
 from tallystick_ledger.spec.state import State
 from tallystick_ledger.state_rows import AccountRow, MandatedHoldRow, MandateRow
 
 _NOTHING: Final = Amount(0)
 
 
-def mandate(state: State, place: Place, record: Mandate) -> list[Effect]:
+def mandate(state: State, place: RecordContext, record: Mandate) -> list[Effect]:
     """Executes MANDATE, which authorizes a payee to charge the signer's account.
 
     Raises:
@@ -37,7 +37,7 @@ def mandate(state: State, place: Place, record: Mandate) -> list[Effect]:
     """
     check_key_and_scope(state, place, record)
     payer = own_account(state, place.principal, record.payer_account, Code.DEBIT_NOT_FOUND)
-    payee = found(state.principals.get(record.payee), Code.PRINCIPAL_NOT_FOUND)
+    payee = require_row(state.principals.get(record.payee), Code.PRINCIPAL_NOT_FOUND)
     card = None if record.card == NO_ID else card_pricing.published_card(state, record.card)
     mandate_id = MandateId(place.derived_id(state))
     require(mandate_id not in state.mandates, Code.ID_CONFLICT)
@@ -67,7 +67,7 @@ def mandate(state: State, place: Place, record: Mandate) -> list[Effect]:
     return []
 
 
-def mandate_end(state: State, place: Place, record: MandateEnd) -> list[Effect]:
+def mandate_end(state: State, place: RecordContext, record: MandateEnd) -> list[Effect]:
     """Executes MANDATE_END, with which either party cancels a mandate.
 
     Raises:
@@ -82,7 +82,7 @@ def mandate_end(state: State, place: Place, record: MandateEnd) -> list[Effect]:
 
 
 def parties(
-    state: State, place: Place, record: Meter | Reserve, mandate_id: MandateId
+    state: State, place: RecordContext, record: Meter | Reserve, mandate_id: MandateId
 ) -> tuple[AccountRow, AccountRow, MandateRow | None]:
     """Returns the payer's account, the payee's account and the mandate, if any.
 
@@ -92,7 +92,11 @@ def parties(
     """
     if mandate_id == NO_ID:
         payer = own_account(state, place.principal, record.payer_account, Code.DEBIT_NOT_FOUND)
-        return payer, found(state.accounts.get(record.payee_account), Code.CREDIT_NOT_FOUND), None
+        return (
+            payer,
+            require_row(state.accounts.get(record.payee_account), Code.CREDIT_NOT_FOUND),
+            None,
+        )
     row = _mandate_of_party(state, place, mandate_id)
     require(row.payee == place.principal, Code.NOT_PAYEE)
     require(record.payer_account == row.payer_account, Code.DEBIT_NOT_FOUND)
@@ -100,7 +104,7 @@ def parties(
     return state.accounts[row.payer_account], payee, row
 
 
-def check_permits(place: Place, row: MandateRow, prices: CardId) -> None:
+def check_permits(place: RecordContext, row: MandateRow, prices: CardId) -> None:
     """Checks that a mandate is active and permits the given rate card or quote.
 
     Raises:
@@ -110,7 +114,7 @@ def check_permits(place: Place, row: MandateRow, prices: CardId) -> None:
     require(row.card in (NO_ID, prices), Code.PRICE_NOT_AGREED)
 
 
-def check_lifetime(place: Place, row: MandateRow, expires_at_ns: int) -> None:
+def check_lifetime(place: RecordContext, row: MandateRow, expires_at_ns: int) -> None:
     """Checks that a hold expires within an hour, and before its mandate expires.
 
     Raises:
@@ -130,31 +134,31 @@ def check_covers(row: MandateRow, amount: Amount, held: Amount = _NOTHING) -> No
     require(is_within, Code.MANDATE_EXCEEDED)
 
 
-def use(state: State, row: MandateRow, amount: Amount) -> None:
+def consume_cap(state: State, row: MandateRow, amount: Amount) -> None:
     """Counts an amount against a mandate's total cap."""
     state.put_mandate(replace(row, used=amounts.add(row.used, amount)))
 
 
-def of_hold(state: State, hold: HoldId) -> MandateRow | None:
+def hold_mandate(state: State, hold: HoldId) -> MandateRow | None:
     """Returns a hold's mandate, or None if it has none or the mandate was pruned."""
     known = state.mandated_holds.get(hold)
     return None if known is None else state.mandates.get(known.mandate)
 
 
-def remember(state: State, hold: HoldId, row: MandateRow) -> None:
+def link_hold(state: State, hold: HoldId, row: MandateRow) -> None:
     """Records that a hold was created under a mandate."""
     state.mandated_holds.put(hold, MandatedHoldRow(hold, row.mandate))
 
 
-def give_back(state: State, hold: HoldId, rest: Amount) -> None:
+def restore_cap(state: State, hold: HoldId, rest: Amount) -> None:
     """Returns a hold's unused amount to its mandate's cap, if it has a mandate."""
-    row = of_hold(state, hold)
+    row = hold_mandate(state, hold)
     if row is not None:
         state.put_mandate(replace(row, used=amounts.subtract(row.used, rest)))
 
 
-def _mandate_of_party(state: State, place: Place, mandate_id: MandateId) -> MandateRow:
-    row = found(state.mandates.get(mandate_id), Code.MANDATE_NOT_FOUND)
+def _mandate_of_party(state: State, place: RecordContext, mandate_id: MandateId) -> MandateRow:
+    row = require_row(state.mandates.get(mandate_id), Code.MANDATE_NOT_FOUND)
     parties = (state.accounts[row.payer_account].owner, row.payee)
     require(place.principal in parties, Code.MANDATE_NOT_FOUND)
     return row

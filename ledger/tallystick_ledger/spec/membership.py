@@ -33,8 +33,8 @@ from tallystick_ledger.results import Effect
 from tallystick_ledger.signing.keys import is_acceptable_key, is_valid_signature, possession_bytes
 from tallystick_ledger.spec import proposals
 from tallystick_ledger.spec.key_chains import revoke
-from tallystick_ledger.spec.refusal import found, require
-from tallystick_ledger.spec.signer_checks import Place, check_key_and_scope
+from tallystick_ledger.spec.refusal import require, require_row
+from tallystick_ledger.spec.signer_checks import RecordContext, check_key_and_scope
 from tallystick_ledger.spec.state import State
 from tallystick_ledger.state_rows import (
     AuthorityRow,
@@ -57,13 +57,13 @@ def init_node_table(state: State) -> None:
         state.nodes.put(row.raft_id, row)
 
 
-def node(state: State, place: Place, record: Node) -> list[Effect]:
+def node(state: State, place: RecordContext, record: Node) -> list[Effect]:
     """Executes NODE, an operator proposal to invite, update, promote or remove a node.
 
     Raises:
         Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; the codes of `node_invite`, `node_change`,
             `node_promote` or `node_remove`; CAP_EXCEEDED.
-        Awaited: More operators must sign the proposal.
+        ApprovalsPending: More operators must sign the proposal.
     """
     check_key_and_scope(state, place, record)
     operation = {
@@ -73,9 +73,9 @@ def node(state: State, place: Place, record: Node) -> list[Effect]:
         NodeOperation.REMOVE: node_remove,
     }[record.operation]
     row = operation(state, record)
-    proposals.agree(state, place)
+    proposals.record_approval(state, place)
 
-    _put(state, place, replace(row, ordered_at=place.sequence_number))
+    _store_node(state, place, replace(row, ordered_at=place.sequence_number))
     return []
 
 
@@ -115,7 +115,7 @@ def node_change(state: State, record: Node) -> NodeRow:
         Refused: NODE_NOT_FOUND; the codes of `_check_new`; NODE_STATE if the node is removed or
             being removed; NODE_UNPROVED; CAP_EXCEEDED for the node's ledger keys.
     """
-    old = found(state.nodes.get(record.raft_id), Code.NODE_NOT_FOUND)
+    old = require_row(state.nodes.get(record.raft_id), Code.NODE_NOT_FOUND)
     details = _check_new(state, record)
     require(old.wish is not NodeRole.GONE, Code.NODE_STATE)
     _check_proofs(state, record.raft_id, details)
@@ -134,7 +134,7 @@ def node_promote(state: State, record: Node) -> NodeRow:
         Refused: NODE_NOT_FOUND; NODE_STATE unless its desired role is learner; CAP_EXCEEDED for
             voters.
     """
-    old = found(state.nodes.get(record.raft_id), Code.NODE_NOT_FOUND)
+    old = require_row(state.nodes.get(record.raft_id), Code.NODE_NOT_FOUND)
     require(old.wish is NodeRole.LEARNER, Code.NODE_STATE)
     _check_voters(state, NodeRole.VOTER)
     return replace(old, wish=NodeRole.VOTER)
@@ -148,7 +148,7 @@ def node_remove(state: State, record: Node) -> NodeRow:
     Raises:
         Refused: NODE_NOT_FOUND; NODE_STATE if the node is removed, being removed or the last voter.
     """
-    old = found(state.nodes.get(record.raft_id), Code.NODE_NOT_FOUND)
+    old = require_row(state.nodes.get(record.raft_id), Code.NODE_NOT_FOUND)
     is_last = old.wish is NodeRole.VOTER and _desired_voter_count(state) == 1
     require(old.wish is not NodeRole.GONE and not is_last, Code.NODE_STATE)
     role = NodeRole.GONE if old.role is NodeRole.INVITED else old.role
@@ -163,7 +163,7 @@ def _check_new(state: State, record: Node) -> NodeDetails:
         Refused: NODE_EXISTS if another node ever had one of the keys; KEY_EXISTS if the ledger key
             was ever registered to another principal.
     """
-    details = found(record.details, Code.CONT_NOT_ALLOWED)  # always present after decoding
+    details = require_row(record.details, Code.CONT_NOT_ALLOWED)  # always present after decoding
     keys = details.keys
     named = {keys.transport_identity, keys.ledger_key, keys.cosigner_key}
     own = state.nodes.get(record.raft_id)
@@ -197,7 +197,7 @@ def _check_voters(state: State, wish: NodeRole) -> None:
     require(has_room, Code.CAP_EXCEEDED)
 
 
-def members(state: State, place: Place, record: Members) -> list[Effect]:
+def members(state: State, place: RecordContext, record: Members) -> list[Effect]:
     """Executes MEMBERS, which commits one membership change that operators requested.
 
     Raises:
@@ -205,7 +205,7 @@ def members(state: State, place: Place, record: Members) -> list[Effect]:
             not a voter, the block has other records, or this is not the node's next change.
     """
     check_key_and_scope(state, place, record)
-    old = found(state.nodes.get(record.raft_id), Code.NODE_NOT_FOUND)
+    old = require_row(state.nodes.get(record.raft_id), Code.NODE_NOT_FOUND)
     signer = state.nodes.find(place.principal)
     may_sign = signer is not None and signer.role is NodeRole.VOTER
     require(may_sign and state.block_record_count == 1, Code.NODE_STATE)
@@ -216,7 +216,7 @@ def members(state: State, place: Place, record: Members) -> list[Effect]:
     require(1 <= voters <= MAX_NODES, Code.NODE_STATE)
 
     new = replace(old, number=record.number, role=record.role, keys=record.keys)
-    _put(state, place, new)
+    _store_node(state, place, new)
     return []
 
 
@@ -226,7 +226,7 @@ def _ledger_keys(row: NodeRow) -> set[bytes]:
     return set() if gone else {row.keys.ledger_key, row.next_keys.ledger_key}
 
 
-def _put(state: State, place: Place, row: NodeRow) -> None:
+def _store_node(state: State, place: RecordContext, row: NodeRow) -> None:
     """Stores a node's row and updates its principal and ledger keys to match."""
     principal, valid = node_principal(state.ledger_id, row.raft_id), _ledger_keys(row)
     if principal not in state.principals:
@@ -250,7 +250,7 @@ def _put(state: State, place: Place, row: NodeRow) -> None:
     state.nodes.put(row.raft_id, row)
 
 
-def quorum(state: State, place: Place, record: Quorum) -> list[Effect]:
+def quorum(state: State, place: RecordContext, record: Quorum) -> list[Effect]:
     """Executes QUORUM, an operator proposal to change the operator quorum.
 
     The new quorum applies from the next record on.
@@ -258,30 +258,30 @@ def quorum(state: State, place: Place, record: Quorum) -> list[Effect]:
     Raises:
         Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; LAST_OWNER_KEY if there are too few
             operators; CAP_EXCEEDED.
-        Awaited: More operators must sign the proposal.
+        ApprovalsPending: More operators must sign the proposal.
     """
     check_key_and_scope(state, place, record)
     require(record.quorum <= len(proposals.operators(state)), Code.LAST_OWNER_KEY)
-    proposals.agree(state, place)
+    proposals.record_approval(state, place)
 
     state.quorum.put(None, QuorumRow(record.quorum, place.sequence_number))
     return []
 
 
-def authority(state: State, place: Place, record: Authority) -> list[Effect]:
+def authority(state: State, place: RecordContext, record: Authority) -> list[Effect]:
     """Executes AUTHORITY, an operator proposal to add or remove a TLS authority.
 
     Raises:
         Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; AUTHORITY_STATE if it is already added or
             not found; CAP_EXCEEDED.
-        Awaited: More operators must sign the proposal.
+        ApprovalsPending: More operators must sign the proposal.
     """
     check_key_and_scope(state, place, record)
     adds = record.operation is AuthorityOperation.ADD
     is_there = record.certificate_hash in state.authorities
     require(adds is not is_there, Code.AUTHORITY_STATE)
     require(not adds or len(state.authorities) < MAX_AUTHORITIES, Code.CAP_EXCEEDED)
-    proposals.agree(state, place)
+    proposals.record_approval(state, place)
 
     if adds:
         row = AuthorityRow(record.certificate_hash, place.sequence_number)

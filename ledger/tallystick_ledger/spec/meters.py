@@ -16,10 +16,10 @@ from tallystick_ledger.spec.accounts import (
     check_credit_room,
     check_funds,
     check_movable,
-    move,
+    post,
 )
 from tallystick_ledger.spec.signer_checks import (
-    Place,
+    RecordContext,
     check_key_and_scope,
     check_reference,
     check_reference_cap,
@@ -30,7 +30,7 @@ from tallystick_ledger.spec.state import State
 from tallystick_ledger.state_rows import CardRow, QuoteRow, Share
 
 
-def meter(state: State, place: Place, record: Meter) -> list[Effect]:
+def meter(state: State, place: RecordContext, record: Meter) -> list[Effect]:
     """Executes METER, which prices usage and pays for it without a hold.
 
     Returns:
@@ -54,7 +54,7 @@ def meter(state: State, place: Place, record: Meter) -> list[Effect]:
     prices: CardRow | QuoteRow
     if record.by_quote:
         quote_id = QuoteId(record.card)
-        prices = quotes.existing(state, place, quote_id, record.quote, payer.owner)
+        prices = quotes.resolve_quote(state, place, quote_id, record.quote, payer.owner)
     else:
         prices = card_pricing.published_card(state, record.card)
     if mandate is not None:
@@ -76,8 +76,8 @@ def meter(state: State, place: Place, record: Meter) -> list[Effect]:
     if isinstance(prices, QuoteRow):
         quotes.check_cap(state, prices)
     counting = check_limits(state, place, payer, amount)
-    agreed = grant_shares.Agreed.by_meter(record)
-    parts = grant_shares.choose(state, payer.owner, (payer, payee), agreed, amount, at_ns)
+    agreed = grant_shares.ChargeScope.from_meter(record)
+    parts = grant_shares.select_grants(state, payer.owner, (payer, payee), agreed, amount, at_ns)
     own = amounts.subtract(amount, Amount(sum(share.maximum for share in parts)))
     check_funds(payer, own)
     check_credit_room(payee, amount)
@@ -85,17 +85,17 @@ def meter(state: State, place: Place, record: Meter) -> list[Effect]:
     remember_reference(state, place, Group.METERING, record.reference, unique=record.unique)
     count(state, counting, amount)
     if mandate is not None:
-        mandates.use(state, mandate, amount)
+        mandates.consume_cap(state, mandate, amount)
     if isinstance(prices, QuoteRow):
         quotes.redeem(state, prices, amount, record.quote)
     return _pay(state, place, record, parts, own)
 
 
 def _pay(
-    state: State, place: Place, record: Meter, parts: tuple[Share, ...], own: Amount
+    state: State, place: RecordContext, record: Meter, parts: tuple[Share, ...], own: Amount
 ) -> list[Effect]:
     """Posts the payer's part and each grant's part of a METER charge."""
-    move(state, record.payer_account, record.payee_account, own)
+    post(state, record.payer_account, record.payee_account, own)
     effect = Effect(
         cause=Cause.METER,
         record_index=place.index,
@@ -108,7 +108,7 @@ def _pay(
     effects = [effect]
     for share in parts:
         source, part = grant_account(share.grant), share.maximum
-        move(state, source, record.payee_account, part)
+        post(state, source, record.payee_account, part)
         granted = replace(effect, debit_account=source, amount=part, grant=share.grant)
         effects.append(granted)
     return effects

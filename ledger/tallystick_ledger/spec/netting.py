@@ -28,12 +28,12 @@ from tallystick_ledger.spec.accounts import (
     check_funds,
     check_movable,
     check_open,
-    move,
+    credit_used,
     own_account,
-    use_of_credit,
+    post,
 )
-from tallystick_ledger.spec.refusal import Refused, found, require
-from tallystick_ledger.spec.signer_checks import Place, check_key_and_scope
+from tallystick_ledger.spec.refusal import Refused, require, require_row
+from tallystick_ledger.spec.signer_checks import RecordContext, check_key_and_scope
 from tallystick_ledger.spec.state import State
 from tallystick_ledger.spec.units import check_issuer
 from tallystick_ledger.state_rows import (
@@ -50,7 +50,7 @@ from tallystick_ledger.state_rows import (
 )
 
 
-def join(state: State, place: Place, record: Join) -> list[Effect]:
+def join(state: State, place: RecordContext, record: Join) -> list[Effect]:
     """Executes JOIN, which enrolls an account in netting or changes its terms.
 
     Raises:
@@ -67,7 +67,7 @@ def join(state: State, place: Place, record: Join) -> list[Effect]:
     settlement = own_account(state, place.principal, pays_from, Code.ACCOUNT_NOT_FOUND)
     require(not account.flags & AccountFlags.ISSUANCE, Code.ISSUANCE_ACCOUNT)
     require(not account.flags & AccountFlags.CLOSED, Code.ACCOUNT_CLOSED)
-    unit = found(state.deferred_units.get(account.unit), Code.UNIT_NOT_DEFERRED)
+    unit = require_row(state.deferred_units.get(account.unit), Code.UNIT_NOT_DEFERRED)
     check_movable(settlement)
     require(settlement.unit == unit.settlement_unit, Code.UNIT_MISMATCH)
     members = state.members.members(unit.unit)
@@ -82,7 +82,7 @@ def join(state: State, place: Place, record: Join) -> list[Effect]:
     stays = state.rules.suspension_keeps and bool(flags & AccountFlags.SUSPENDED)
     require(not stays, Code.ACCOUNT_FROZEN)
     if state.rules.issuers_admit:
-        admission = found(state.admissions.get(account.account), Code.NOT_ADMITTED)
+        admission = require_row(state.admissions.get(account.account), Code.NOT_ADMITTED)
         require(record.maximum_debit <= admission.maximum_debit, Code.NOT_ADMITTED)
     require(before is not None or len(members) < limits.MAX_MEMBERS, Code.CAP_EXCEEDED)
     changed = replace(account, credit_limit=Amount(record.maximum_debit))
@@ -95,7 +95,7 @@ def join(state: State, place: Place, record: Join) -> list[Effect]:
     return []
 
 
-def window_close(state: State, place: Place, record: WindowClose) -> list[Effect]:
+def window_close(state: State, place: RecordContext, record: WindowClose) -> list[Effect]:
     """Executes WINDOW_CLOSE, which closes the open netting window and reserves the net amount that
     each member owes.
 
@@ -112,7 +112,7 @@ def window_close(state: State, place: Place, record: WindowClose) -> list[Effect
     unit = _own_deferred_unit(state, place, record)
     require(record.window == unit.open_window, Code.WINDOW_STATE)
     require(_closed_window(state, unit) is None, Code.WINDOW_STATE)
-    _charge_netting_budget(state, unit, len(_waiting(state, unit)))
+    _charge_netting_budget(state, unit, len(_pending_disputes(state, unit)))
     rolls, marked = _disputed_in_window(state, place, unit)
     pairs = _pairs(state, unit.unit, unit.open_window)
     for debtor, creditor, amount in rolls:
@@ -126,7 +126,7 @@ def window_close(state: State, place: Place, record: WindowClose) -> list[Effect
         state.add_to_pair(unit.unit, upcoming, debtor, creditor, amount)
     for dispute in marked:
         state.put_dispute(dispute)
-    _pin(state, positions)
+    _reserve_positions(state, positions)
     row = WindowRow(unit.unit, unit.open_window, WindowStatus.CLOSED, place.timestamp_ns)
     state.windows.put((row.unit, row.window), row)
     changed = replace(unit, open_window=upcoming, opened_at=place.sequence_number)
@@ -134,7 +134,7 @@ def window_close(state: State, place: Place, record: WindowClose) -> list[Effect
     return _effects(Cause.POSITION, place, unit, positions)
 
 
-def settle(state: State, place: Place, record: Settle) -> list[Effect]:
+def settle(state: State, place: RecordContext, record: Settle) -> list[Effect]:
     """Executes SETTLE, which atomically pays all net debts of the closed netting window.
 
     Returns:
@@ -169,19 +169,19 @@ def settle(state: State, place: Place, record: Settle) -> list[Effect]:
         window,
         status=WindowStatus.SETTLED,
         settled_at_ns=place.timestamp_ns,
-        gross=_at_most_u128(sum(pair.amount for pair in pairs)),
-        moved=_at_most_u128(sum(position.due for position in positions)),
+        gross=_clamp_u128(sum(pair.amount for pair in pairs)),
+        moved=_clamp_u128(sum(position.due for position in positions)),
     )
     state.windows.put((unit.unit, window.window), settled)
     _forget_old_windows(state, unit)
     for member in state.members.members(unit.unit):
         account = state.accounts[member.account]
-        limit = max(member.maximum_debit, use_of_credit(account))
+        limit = max(member.maximum_debit, credit_used(account))
         state.put_account(replace(account, credit_limit=Amount(limit)))
     return effects
 
 
-def fail(state: State, place: Place, record: Fail) -> list[Effect]:
+def fail(state: State, place: RecordContext, record: Fail) -> list[Effect]:
     """Executes FAIL, which moves a defaulting member's debts to the open netting window.
 
     Members that would then owe more than their maximum debit are also removed from the window.
@@ -197,33 +197,33 @@ def fail(state: State, place: Place, record: Fail) -> list[Effect]:
     """
     check_key_and_scope(state, place, record)
     check_issuer(state, place, record.unit)
-    account = found(state.accounts.get(record.account), Code.ACCOUNT_NOT_FOUND)
+    account = require_row(state.accounts.get(record.account), Code.ACCOUNT_NOT_FOUND)
     require(account.unit == record.unit, Code.ACCOUNT_NOT_FOUND)
-    unit = found(state.deferred_units.get(record.unit), Code.UNIT_NOT_DEFERRED)
-    member = found(state.members.get(record.account), Code.NOT_A_MEMBER)
+    unit = require_row(state.deferred_units.get(record.unit), Code.UNIT_NOT_DEFERRED)
+    member = require_row(state.members.get(record.account), Code.NOT_A_MEMBER)
     window = _require_closed(state, unit, record.window)
     before = _positions(state, unit.unit, window.window)
     own = [position for position in before if position.account == record.account]
     require(bool(own) and not _can_settle(state, own[0]), Code.MEMBER_CAN_PAY)
     _charge_netting_budget(state, unit)
-    leaving, after = _without(state, window, before, record.account)
+    leaving, after = _defaulted_debts(state, window, before, record.account)
     _check_can_pin(state, after, instead_of=before)
 
     for pair in leaving:
         debtor, creditor = pair.debtor_account, pair.creditor_account
         state.add_to_pair(unit.unit, window.window, debtor, creditor, -pair.amount)
         state.add_to_pair(unit.unit, unit.open_window, debtor, creditor, pair.amount)
-    _unpin(state, before)
-    _pin(state, after)
+    _release_positions(state, before)
+    _reserve_positions(state, after)
     failed = state.accounts[record.account]
-    state.put_account(replace(failed, credit_limit=Amount(use_of_credit(failed))))
+    state.put_account(replace(failed, credit_limit=Amount(credit_used(failed))))
     changed = replace(member, maximum_debit=Amount(0), status=MemberStatus.FAILED)
     state.members.put(record.account, changed)
     released = _effects(Cause.RELEASE, place, unit, before)
     return released + _effects(Cause.POSITION, place, unit, after)
 
 
-def _without(
+def _defaulted_debts(
     state: State, window: WindowRow, before: Sequence[Position], failed: AccountId
 ) -> tuple[list[PairRow], list[Position]]:
     """Returns the debts removed from a netting window when a member defaults, and the recalculated
@@ -258,11 +258,13 @@ def _without(
     return leaving, positions_of(balances)
 
 
-def _own_deferred_unit(state: State, place: Place, record: WindowClose | Settle) -> DeferredUnitRow:
+def _own_deferred_unit(
+    state: State, place: RecordContext, record: WindowClose | Settle
+) -> DeferredUnitRow:
     """Checks the signer's key and returns the deferred unit, which the signer must issue."""
     check_key_and_scope(state, place, record)
     check_issuer(state, place, record.unit)
-    return found(state.deferred_units.get(record.unit), Code.UNIT_NOT_DEFERRED)
+    return require_row(state.deferred_units.get(record.unit), Code.UNIT_NOT_DEFERRED)
 
 
 def _charge_netting_budget(state: State, unit: DeferredUnitRow, dispute_count: int = 0) -> None:
@@ -286,33 +288,35 @@ def _closed_window(state: State, unit: DeferredUnitRow) -> WindowRow | None:
 
 
 def _require_closed(state: State, unit: DeferredUnitRow, number: int) -> WindowRow:
-    window = found(_closed_window(state, unit), Code.WINDOW_STATE)
+    window = require_row(_closed_window(state, unit), Code.WINDOW_STATE)
     require(window.window == number, Code.WINDOW_STATE)
     return window
 
 
-def _amounts_of(rows: Sequence[PairRow]) -> list[tuple[AccountId, AccountId, int]]:
+def _debt_amounts(rows: Sequence[PairRow]) -> list[tuple[AccountId, AccountId, int]]:
     return [(row.debtor_account, row.creditor_account, int(row.amount)) for row in rows]
 
 
 def _pairs(state: State, unit: UnitId, window: int) -> list[tuple[AccountId, AccountId, int]]:
-    return _amounts_of(state.pairs.members((unit, window)))
+    return _debt_amounts(state.pairs.members((unit, window)))
 
 
 def _positions(state: State, unit: UnitId, window: int) -> list[Position]:
     return net_positions(_pairs(state, unit, window))
 
 
-def _waiting(state: State, unit: DeferredUnitRow) -> list[DisputeRow]:
+def _pending_disputes(state: State, unit: DeferredUnitRow) -> list[DisputeRow]:
     """Returns the disputes that may keep amounts out of netting, sorted by disputed payment.
 
     These dispute a payment in the open window, or were rolled over into it by the last close.
     """
     of_unit = (row for row in state.disputes if state.accounts[row.payer_account].unit == unit.unit)
-    return sorted((row for row in of_unit if _waits(unit, row)), key=lambda row: row.cited)
+    return sorted(
+        (row for row in of_unit if _is_dispute_pending(unit, row)), key=lambda row: row.cited
+    )
 
 
-def _waits(unit: DeferredUnitRow, row: DisputeRow) -> bool:
+def _is_dispute_pending(unit: DeferredUnitRow, row: DisputeRow) -> bool:
     is_new = row.cited > unit.opened_at and row.status is DisputeStatus.OPEN
     return row.rolled or (is_new and not row.repeated)
 
@@ -325,12 +329,12 @@ def is_at_dispute_limit(state: State, account: AccountRow, cited: SequenceNumber
     unit = state.deferred_units.get(account.unit)
     if unit is None or not state.rules.netting_is_bounded:
         return False
-    own = (row for row in _waiting(state, unit) if row.payer_account == account.account)
+    own = (row for row in _pending_disputes(state, unit) if row.payer_account == account.account)
     return sum(row.cited != cited for row in own) >= limits.MAX_WAITING_DISPUTES
 
 
 def _disputed_in_window(
-    state: State, place: Place, unit: DeferredUnitRow
+    state: State, place: RecordContext, unit: DeferredUnitRow
 ) -> tuple[list[tuple[AccountId, AccountId, int]], list[DisputeRow]]:
     """Returns the disputed amounts to defer to the next netting window, and the dispute rows to
     update.
@@ -340,7 +344,7 @@ def _disputed_in_window(
     left = {row[:2]: row[2] for row in _pairs(state, unit.unit, unit.open_window)}
     rolls = []
     marked = []
-    for dispute in _waiting(state, unit):
+    for dispute in _pending_disputes(state, unit):
         amount = 0
         if not dispute.repeated and dispute.is_open_at(place.timestamp_ns):
             pair = (dispute.payer_account, dispute.payee_account)
@@ -369,7 +373,7 @@ def _check_can_pin(
         require(amounts.fits(used) and amounts.fits(promised), Code.AMOUNT_OVERFLOW)
 
 
-def _pin(state: State, positions: Sequence[Position]) -> None:
+def _reserve_positions(state: State, positions: Sequence[Position]) -> None:
     """Records net positions as pending amounts on the members' accounts, raising credit limits
     where needed.
 
@@ -383,11 +387,11 @@ def _pin(state: State, positions: Sequence[Position]) -> None:
             debits_pending=amounts.add(account.debits_pending, position.due),
             credits_pending=amounts.add(account.credits_pending, position.owes),
         )
-        limit = max(pinned.credit_limit, use_of_credit(pinned))
+        limit = max(pinned.credit_limit, credit_used(pinned))
         state.put_account(replace(pinned, credit_limit=Amount(limit)))
 
 
-def _unpin(state: State, positions: Sequence[Position]) -> None:
+def _release_positions(state: State, positions: Sequence[Position]) -> None:
     for position in positions:
         account = state.accounts[position.account]
         freed = replace(
@@ -399,7 +403,7 @@ def _unpin(state: State, positions: Sequence[Position]) -> None:
 
 
 def _effects(
-    cause: Cause, place: Place, unit: DeferredUnitRow, positions: Sequence[Position]
+    cause: Cause, place: RecordContext, unit: DeferredUnitRow, positions: Sequence[Position]
 ) -> list[Effect]:
     """Returns one effect for each payment that would settle the positions.
 
@@ -441,7 +445,7 @@ def _can_settle(state: State, position: Position) -> bool:
 
 def _pay(
     state: State,
-    place: Place,
+    place: RecordContext,
     unit: DeferredUnitRow,
     debtor: AccountId,
     creditor: AccountId,
@@ -450,7 +454,7 @@ def _pay(
     """Makes one net payment and clears the same amount in the deferred unit."""
     payer = state.members[debtor].settlement_account
     payee = state.members[creditor].settlement_account
-    move(state, payer, payee, amount)
+    post(state, payer, payee, amount)
     owing = state.accounts[debtor]
     released = replace(
         owing,
@@ -472,7 +476,7 @@ def _pay(
     ]
 
 
-def _at_most_u128(total: int) -> Amount:
+def _clamp_u128(total: int) -> Amount:
     """Clamps a total, which is only a statistic, to the largest 128-bit amount."""
     return Amount(min(total, limits.MAX_AMOUNT))
 

@@ -29,8 +29,8 @@ from tallystick_ledger.results import Effect
 from tallystick_ledger.rules import THIRD, Rules
 from tallystick_ledger.signing.keys import is_valid_signature
 from tallystick_ledger.spec.accounts import check_ordinary
-from tallystick_ledger.spec.refusal import Awaited, found, require
-from tallystick_ledger.spec.signer_checks import Place, check_key_and_scope
+from tallystick_ledger.spec.refusal import ApprovalsPending, require, require_row
+from tallystick_ledger.spec.signer_checks import RecordContext, check_key_and_scope
 from tallystick_ledger.spec.state import State
 from tallystick_ledger.state_rows import (
     AccountFlags,
@@ -44,18 +44,19 @@ from tallystick_ledger.state_rows import (
 ORDER_DOMAIN: Final = b"tallystick/order/v1\0"
 
 
-def agree(state: State, place: Place) -> None:
-    """Records the signer's approval of a proposal. Raises `Awaited` until a quorum approves.
+def record_approval(state: State, place: RecordContext) -> None:
+    """Records the signer's approval of a proposal. Raises `ApprovalsPending` until a quorum
+    approves.
 
     Call this after all of the record's other checks.
 
     Raises:
         Refused: CAP_EXCEEDED if the operator has too many pending proposals.
-        Awaited: More operators must sign the same record.
+        ApprovalsPending: More operators must sign the same record.
     """
     if not state.rules.operators_agree:
         return
-    quorum = quorum_of(state)
+    quorum = operator_quorum(state)
     digest = hashlib.sha256(ORDER_DOMAIN + place.head).digest()
     row = state.orders.find(digest)
     if row is None:
@@ -69,12 +70,12 @@ def agree(state: State, place: Place) -> None:
     signers = tuple(dict.fromkeys((*still, place.principal)))
     if len(signers) < quorum:
         state.orders.put(row.proposed_at, replace(row, signers=signers))
-        raise Awaited(quorum - len(signers))
+        raise ApprovalsPending(quorum - len(signers))
     if row.signers:
         state.orders.remove(row.proposed_at)
 
 
-def quorum_of(state: State) -> int:
+def operator_quorum(state: State) -> int:
     row = state.quorum.get(None)
     return state.genesis.operator_quorum if row is None else row.quorum
 
@@ -99,7 +100,7 @@ def is_approved_upgrade_block(state: State, block: Block) -> bool:
     return is_next and is_upgrade(block, state.ledger_id, operators, quorum)
 
 
-def change_over(state: State, block: Block) -> None:
+def upgrade_rules(state: State, block: Block) -> None:
     """Switches the state to the block's rules version if the operators have approved it.
 
     From version 3 on, this needs a quorum of the current operators. Until then the older rules
@@ -111,13 +112,13 @@ def change_over(state: State, block: Block) -> None:
     if header.rules_version < THIRD:
         state.rules = Rules.of(header.rules_version)
         return
-    since = _agreed_at(state, block)
+    since = _find_approved_upgrade(state, block)
     if since is not None:
         state.rules = Rules.of(header.rules_version)
         state.third_version = ChangeOverRow(since, header.timestamp_ns)
 
 
-def _agreed_at(state: State, block: Block) -> SequenceNumber | None:
+def _find_approved_upgrade(state: State, block: Block) -> SequenceNumber | None:
     """Returns the sequence number of the block's first UPGRADE that a quorum of the current
     operators approves, or None.
     """
@@ -128,14 +129,16 @@ def _agreed_at(state: State, block: Block) -> SequenceNumber | None:
         except RecordError:
             record = None
         if isinstance(record, Upgrade) and record.version == block.header.rules_version:
-            agreeing = {_agrees(state, record, each) for each in record.approvals} - {None}
-            if len(agreeing) >= quorum_of(state):
+            agreeing = {_approving_operator(state, record, each) for each in record.approvals} - {
+                None
+            }
+            if len(agreeing) >= operator_quorum(state):
                 return sequence_number
         sequence_number = SequenceNumber(sequence_number + envelope.header.record_count)
     return None
 
 
-def _agrees(state: State, record: Upgrade, approval: Approval) -> PrincipalId | None:
+def _approving_operator(state: State, record: Upgrade, approval: Approval) -> PrincipalId | None:
     """Returns the current operator that validly signed an approval, or None."""
     key = state.keys.get(approval.key)
     if key is None or key.scope is not Scope.OPERATE or key.status is not KeyStatus.ACTIVE:
@@ -145,7 +148,7 @@ def _agrees(state: State, record: Upgrade, approval: Approval) -> PrincipalId | 
     return key.principal if is_good else None
 
 
-def suspend(state: State, place: Place, record: Suspend) -> list[Effect]:
+def suspend(state: State, place: RecordContext, record: Suspend) -> list[Effect]:
     """Executes SUSPEND, an operator proposal to suspend or resume an account.
 
     The account's owner cannot undo a suspension.
@@ -154,34 +157,34 @@ def suspend(state: State, place: Place, record: Suspend) -> list[Effect]:
         Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; ACCOUNT_NOT_FOUND; ISSUANCE_ACCOUNT,
             GRANT_ACCOUNT, ACCOUNT_CLOSED; ACCOUNT_STATE if it is already in that state;
             CAP_EXCEEDED.
-        Awaited: More operators must sign the proposal.
+        ApprovalsPending: More operators must sign the proposal.
     """
     check_key_and_scope(state, place, record)
-    account = found(state.accounts.get(record.account), Code.ACCOUNT_NOT_FOUND)
+    account = require_row(state.accounts.get(record.account), Code.ACCOUNT_NOT_FOUND)
     check_ordinary(account)
     require(not account.flags & AccountFlags.CLOSED, Code.ACCOUNT_CLOSED)
     stops = record.operation is SuspendOperation.SUSPEND
     is_suspended = bool(account.flags & AccountFlags.SUSPENDED)
     require(stops is not is_suspended, Code.ACCOUNT_STATE)
-    agree(state, place)
+    record_approval(state, place)
 
     state.put_account(replace(account, flags=account.flags ^ AccountFlags.SUSPENDED))
     return []
 
 
-def reference_window(state: State, place: Place, record: ReferenceWindow) -> list[Effect]:
+def reference_window(state: State, place: RecordContext, record: ReferenceWindow) -> list[Effect]:
     """Executes REFERENCE_WINDOW, which changes the retention of idempotency keys.
 
     Existing keys are never dropped earlier than they would have been.
 
     Raises:
         Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; CAP_EXCEEDED.
-        Awaited: More operators must sign the proposal.
+        ApprovalsPending: More operators must sign the proposal.
     """
     check_key_and_scope(state, place, record)
-    agree(state, place)
+    record_approval(state, place)
 
-    before, now_ns = state.remembering(), place.timestamp_ns
+    before, now_ns = state.reference_retention(), place.timestamp_ns
     promised_until_ns = max(before.former_until_ns, now_ns + before.window_ns)
     row = ReferenceWindowRow(
         window_ns=record.window_ns,
@@ -193,11 +196,11 @@ def reference_window(state: State, place: Place, record: ReferenceWindow) -> lis
     return []
 
 
-def upgrade(state: State, place: Place, record: Upgrade) -> list[Effect]:
+def upgrade(state: State, place: RecordContext, record: Upgrade) -> list[Effect]:
     """Executes UPGRADE, which succeeds only if this record is the one that switched the ledger to
     the new rules version.
 
-    The upgrade itself happens at the start of the block, in `change_over`.
+    The upgrade itself happens at the start of the block, in `upgrade_rules`.
 
     Raises:
         Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; RULES_STATE if the ledger was already

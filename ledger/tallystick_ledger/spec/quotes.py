@@ -14,15 +14,15 @@ from tallystick_ledger.records import Scope, SignedQuote
 from tallystick_ledger.signing.keys import is_valid_signature
 from tallystick_ledger.spec import amounts
 from tallystick_ledger.spec.key_chains import is_active
-from tallystick_ledger.spec.refusal import found, require
-from tallystick_ledger.spec.signer_checks import Place
+from tallystick_ledger.spec.refusal import require, require_row
+from tallystick_ledger.spec.signer_checks import RecordContext
 from tallystick_ledger.spec.state import State
 from tallystick_ledger.state_rows import AccountRow, KeyRow, QuoteKeyRow, QuoteRow
 
 
-def existing(
+def resolve_quote(
     state: State,
-    place: Place,
+    place: RecordContext,
     quote_id: QuoteId,
     offer: SignedQuote | None,
     beneficiary: PrincipalId,
@@ -36,20 +36,24 @@ def existing(
     """
     row = state.quotes.get(quote_id)
     if row is None:
-        return _signed(state, place, found(offer, Code.QUOTE_NOT_FOUND), beneficiary)
+        return _verify_signed_quote(
+            state, place, require_row(offer, Code.QUOTE_NOT_FOUND), beneficiary
+        )
     require(row.beneficiary == beneficiary, Code.QUOTE_NOT_FOUND)
     if state.rules.quotes_need_keys:
         known = state.quote_keys.get(quote_id)
         along = None if offer is None else offer.key
-        key = found(along if known is None else known.key, Code.QUOTE_NOT_FOUND)
-        _good_key(state, place, key)
+        key = require_row(along if known is None else known.key, Code.QUOTE_NOT_FOUND)
+        _valid_signing_key(state, place, key)
     return row
 
 
-def _signed(state: State, place: Place, offer: SignedQuote, beneficiary: PrincipalId) -> QuoteRow:
+def _verify_signed_quote(
+    state: State, place: RecordContext, offer: SignedQuote, beneficiary: PrincipalId
+) -> QuoteRow:
     require(offer.beneficiary == beneficiary, Code.QUOTE_NOT_FOUND)
     require(offer.unit in state.units, Code.UNIT_NOT_FOUND)
-    key = _good_key(state, place, offer.key)
+    key = _valid_signing_key(state, place, offer.key)
     message = offer.message(state.ledger_id)
     require(is_valid_signature(offer.key, message, offer.signature), Code.BAD_QUOTE)
     return QuoteRow(
@@ -64,19 +68,19 @@ def _signed(state: State, place: Place, offer: SignedQuote, beneficiary: Princip
     )
 
 
-def _good_key(state: State, place: Place, public_key: PublicKey) -> KeyRow:
+def _valid_signing_key(state: State, place: RecordContext, public_key: PublicKey) -> KeyRow:
     """Returns the quote's signing key if it is an active OWNER or PRICE key.
 
     Raises:
         Refused: BAD_QUOTE.
     """
-    key = found(state.keys.get(public_key), Code.BAD_QUOTE)
+    key = require_row(state.keys.get(public_key), Code.BAD_QUOTE)
     may_price = key.scope in (Scope.OWNER, Scope.PRICE)
     require(may_price and is_active(key, place.timestamp_ns), Code.BAD_QUOTE)
     return key
 
 
-def check_key(state: State, place: Place, row: QuoteRow) -> None:
+def check_key(state: State, place: RecordContext, row: QuoteRow) -> None:
     """Checks that the key that signed a redeemed quote is still active.
 
     The key is only recorded since rules version 3.
@@ -86,10 +90,10 @@ def check_key(state: State, place: Place, row: QuoteRow) -> None:
     """
     known = state.quote_keys.get(row.quote)
     if known is not None:
-        _good_key(state, place, known.key)
+        _valid_signing_key(state, place, known.key)
 
 
-def check_in_force(place: Place, row: QuoteRow, payee: AccountRow) -> None:
+def check_in_force(place: RecordContext, row: QuoteRow, payee: AccountRow) -> None:
     """Checks a quote's provider, unit and expiry for a charge to `payee`.
 
     Raises:
@@ -101,7 +105,7 @@ def check_in_force(place: Place, row: QuoteRow, payee: AccountRow) -> None:
     require(row.not_after_ns <= place.timestamp_ns + MAX_QUOTE_NS, Code.EXPIRY_INVALID)
 
 
-def check_not_expired(place: Place, row: QuoteRow) -> None:
+def check_not_expired(place: RecordContext, row: QuoteRow) -> None:
     """Checks that a quote has not expired.
 
     Raises:

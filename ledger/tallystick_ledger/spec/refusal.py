@@ -1,7 +1,7 @@
 """The exceptions and helpers with which rules reject records.
 
-Rules call `require` and `found`, one line per check, in the documented order. A rejection is an
-expected outcome that becomes the record's result, so `Refused` never escapes from `apply`. All
+Rules call `require` and `require_row`, one line per check, in the documented order. A rejection is
+an expected outcome that becomes the record's result, so `Refused` never escapes from `apply`. All
 checks precede the first write, so a rejected record changes nothing.
 """
 
@@ -22,7 +22,7 @@ class Refused(LedgerError):  # noqa: N818 - an outcome, not an error
         self.detail = detail
 
 
-class Awaited(LedgerError):  # noqa: N818 - an outcome, not an error
+class ApprovalsPending(LedgerError):  # noqa: N818 - an outcome, not an error
     """A proposal was recorded but needs `missing` more operator signatures."""
 
     def __init__(self, missing: int) -> None:
@@ -35,7 +35,7 @@ def require(condition: bool, code: Code) -> None:
         raise Refused(code)
 
 
-def found(row: _Row | None, code: Code) -> _Row:
+def require_row(row: _Row | None, code: Code) -> _Row:
     """Returns `row`, or rejects the record with `code` if it is None."""
     if row is None:
         raise Refused(code)

@@ -30,9 +30,9 @@ from tallystick_ledger.records.kinds import OPERATORS_SCOPES
 from tallystick_ledger.results import Effect
 from tallystick_ledger.spec import debts, key_eviction, proposals
 from tallystick_ledger.spec.accounts import check_account_cap, check_ordinary, own_account
-from tallystick_ledger.spec.key_chains import is_active, join, newer_keys, revoke
-from tallystick_ledger.spec.refusal import found, require
-from tallystick_ledger.spec.signer_checks import Place, check_key_and_scope
+from tallystick_ledger.spec.key_chains import is_active, link_rotated_key, newer_keys, revoke
+from tallystick_ledger.spec.refusal import require, require_row
+from tallystick_ledger.spec.signer_checks import RecordContext, check_key_and_scope
 from tallystick_ledger.spec.state import State
 from tallystick_ledger.state_rows import (
     AccountFlags,
@@ -47,7 +47,7 @@ _NEVER = TimestampNs(0)
 _NOT_REVOKED = SequenceNumber(0)
 
 
-def principal(state: State, place: Place, record: Principal) -> list[Effect]:
+def principal(state: State, place: RecordContext, record: Principal) -> list[Effect]:
     """Executes PRINCIPAL, which registers a principal with its first key.
 
     The key's scope is OWNER, or OPERATE for an operator, which requires a proposal.
@@ -55,7 +55,7 @@ def principal(state: State, place: Place, record: Principal) -> list[Effect]:
     Raises:
         Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; PRINCIPAL_MISMATCH, KEY_EXISTS,
             ID_CONFLICT; for an operator CAP_EXCEEDED.
-        Awaited: More operators must sign the proposal.
+        ApprovalsPending: More operators must sign the proposal.
     """
     is_operator = record.principal_type is PrincipalType.OPERATOR
     check_key_and_scope(state, place, record)
@@ -69,7 +69,7 @@ def principal(state: State, place: Place, record: Principal) -> list[Effect]:
     if is_operator:
         count = len(proposals.operators(state))
         require(count < MAX_OPERATORS, Code.CAP_EXCEEDED)
-        proposals.agree(state, place)
+        proposals.record_approval(state, place)
 
     state.principals.put(
         record.principal,
@@ -94,7 +94,7 @@ def principal(state: State, place: Place, record: Principal) -> list[Effect]:
     return []
 
 
-def key(state: State, place: Place, record: Key) -> list[Effect]:
+def key(state: State, place: RecordContext, record: Key) -> list[Effect]:
     operation = {
         KeyOperation.ADD: key_add,
         KeyOperation.REVOKE: key_revoke,
@@ -104,32 +104,32 @@ def key(state: State, place: Place, record: Key) -> list[Effect]:
     return []
 
 
-def key_add(state: State, place: Place, record: Key) -> None:
+def key_add(state: State, place: RecordContext, record: Key) -> None:
     """Adds a key to the signer's principal or, by proposal, to an operator.
 
     Raises:
         Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; PRINCIPAL_MISMATCH, KEY_EXISTS;
             EXPIRY_INVALID if the key has already expired, or is an OPERATE key with an expiry;
             CAP_EXCEEDED.
-        Awaited: More operators must sign the proposal.
+        ApprovalsPending: More operators must sign the proposal.
     """
     scope = Scope.OWNER if record.scope is None else record.scope
     by_operators = scope in OPERATORS_SCOPES
     check_key_and_scope(state, place, record)
-    require(_may_decide_for(state, place, record.principal), Code.PRINCIPAL_MISMATCH)
+    require(_may_manage_keys(state, place, record.principal), Code.PRINCIPAL_MISMATCH)
     require(not state.knows_key(record.key), Code.KEY_EXISTS)
     in_time = record.until_ns == 0 or record.until_ns > place.timestamp_ns
     has_no_end = record.until_ns == 0 or scope is not Scope.OPERATE
     require(in_time and has_no_end, Code.EXPIRY_INVALID)
-    making_room = key_eviction.room_for_key(state, place, record.principal)
+    making_room = key_eviction.check_key_quota(state, place, record.principal)
     if by_operators:
-        proposals.agree(state, place)
+        proposals.record_approval(state, place)
 
-    key_eviction.forget(state, making_room)
+    key_eviction.evict_key(state, making_room)
     _register_key(state, place, record, scope, record.until_ns)
 
 
-def key_revoke(state: State, place: Place, record: Key) -> None:
+def key_revoke(state: State, place: RecordContext, record: Key) -> None:
     """Revokes a key, effective from the next record. Since rules version 2, also revokes the keys
     that replaced it by rotation.
 
@@ -137,11 +137,11 @@ def key_revoke(state: State, place: Place, record: Key) -> None:
         Refused: KEY_REVOKED, KEY_EXPIRED, SCOPE_DENIED; PRINCIPAL_MISMATCH, KEY_NOT_FOUND,
             SCOPE_DENIED (see below); KEY_STATE; RECOVERY_PENDING if the key started a recovery,
             which only VETO can cancel; LAST_OWNER_KEY, also if too few operators would remain.
-        Awaited: More operators must sign the proposal.
+        ApprovalsPending: More operators must sign the proposal.
     """
     check_key_and_scope(state, place, record)
-    require(_may_decide_for(state, place, record.principal), Code.PRINCIPAL_MISMATCH)
-    revoked = found(state.keys.get(record.key), Code.KEY_NOT_FOUND)
+    require(_may_manage_keys(state, place, record.principal), Code.PRINCIPAL_MISMATCH)
+    revoked = require_row(state.keys.get(record.key), Code.KEY_NOT_FOUND)
     require(revoked.principal == record.principal, Code.KEY_NOT_FOUND)
     by_operators = state.keys[place.signing_key].scope is Scope.OPERATE
     require(not by_operators or revoked.scope in OPERATORS_SCOPES, Code.SCOPE_DENIED)
@@ -158,15 +158,15 @@ def key_revoke(state: State, place: Place, record: Key) -> None:
     require(owner_keys_left or revoked.scope is not Scope.OWNER, Code.LAST_OWNER_KEY)
     if revoked.scope is Scope.OPERATE:
         left = proposals.operators(state, without=revoked.key)
-        require(len(left) >= proposals.quorum_of(state), Code.LAST_OWNER_KEY)
+        require(len(left) >= proposals.operator_quorum(state), Code.LAST_OWNER_KEY)
     if by_operators:
-        proposals.agree(state, place)
+        proposals.record_approval(state, place)
 
     for row in doomed:
         _revoke_key(state, place, row)
 
 
-def key_rotate(state: State, place: Place, record: Key) -> None:
+def key_rotate(state: State, place: RecordContext, record: Key) -> None:
     """Replaces the signing key with a new key of the same scope.
 
     The old key stops working immediately or after an overlap period.
@@ -185,12 +185,12 @@ def key_rotate(state: State, place: Place, record: Key) -> None:
     old = state.keys[place.signing_key]
     require(not (ends_for_good and newer_keys(state, old)), Code.KEY_STATE)
     by_owner = old.scope is Scope.OWNER
-    making_room = key_eviction.room_for_key(state, place, place.principal, by_owner=by_owner)
+    making_room = key_eviction.check_key_quota(state, place, place.principal, by_owner=by_owner)
 
-    key_eviction.forget(state, making_room)
+    key_eviction.evict_key(state, making_room)
     _register_key(state, place, record, old.scope, old.until_ns if ends_for_good else _NEVER)
     if ends_for_good or old.scope is Scope.SPEND:
-        join(state, record.key, old.key)
+        link_rotated_key(state, record.key, old.key)
     if record.until_ns == 0:
         _revoke_key(state, place, old)
     else:
@@ -198,7 +198,7 @@ def key_rotate(state: State, place: Place, record: Key) -> None:
         state.keys.put(old.key, replace(old, until_ns=min(ends)))
 
 
-def name(state: State, place: Place, record: Name) -> list[Effect]:
+def name(state: State, place: RecordContext, record: Name) -> list[Effect]:
     """Executes NAME, which registers a name for the signer's principal.
 
     The state stores only the text's hash. The text itself stays in the log.
@@ -224,7 +224,7 @@ def name(state: State, place: Place, record: Name) -> list[Effect]:
     return []
 
 
-def account(state: State, place: Place, record: Account) -> list[Effect]:
+def account(state: State, place: RecordContext, record: Account) -> list[Effect]:
     """Executes ACCOUNT, which opens, freezes, unfreezes or closes an account.
 
     Raises:
@@ -266,7 +266,7 @@ def _check_nothing_returns(state: State, account_id: AccountId) -> None:
     require(not is_netted, Code.ACCOUNT_NOT_EMPTY)
 
 
-def account_open(state: State, place: Place, record: Account) -> None:
+def account_open(state: State, place: RecordContext, record: Account) -> None:
     """Opens an empty account for the signer's principal.
 
     Raises:
@@ -319,7 +319,7 @@ def account_close(row: AccountRow) -> AccountRow:
     return replace(row, flags=row.flags | AccountFlags.CLOSED)
 
 
-def _may_decide_for(state: State, place: Place, principal: PrincipalId) -> bool:
+def _may_manage_keys(state: State, place: RecordContext, principal: PrincipalId) -> bool:
     """Returns whether the signer may manage the keys of `principal`.
 
     An operator may manage the keys of all operators.
@@ -330,7 +330,7 @@ def _may_decide_for(state: State, place: Place, principal: PrincipalId) -> bool:
     return principal == place.principal
 
 
-def _keys_revoked_with(state: State, place: Place, revoked: KeyRow) -> list[KeyRow]:
+def _keys_revoked_with(state: State, place: RecordContext, revoked: KeyRow) -> list[KeyRow]:
     """Returns the active keys to revoke with a key: itself and its successors.
 
     Successors are included since rules version 2. The signing key is spared if it revokes one of
@@ -342,7 +342,7 @@ def _keys_revoked_with(state: State, place: Place, revoked: KeyRow) -> list[KeyR
 
 
 def _register_key(
-    state: State, place: Place, record: Key, scope: Scope, until_ns: TimestampNs
+    state: State, place: RecordContext, record: Key, scope: Scope, until_ns: TimestampNs
 ) -> None:
     row = KeyRow(
         key=record.key,
@@ -356,5 +356,5 @@ def _register_key(
     state.keys.put(row.key, row)
 
 
-def _revoke_key(state: State, place: Place, row: KeyRow) -> None:
+def _revoke_key(state: State, place: RecordContext, row: KeyRow) -> None:
     revoke(state, row, place.sequence_number, place.timestamp_ns)

@@ -27,15 +27,15 @@ from tallystick_ledger.results import Effect
 from tallystick_ledger.spec import amounts, card_pricing, debts, mandates, quotes
 from tallystick_ledger.spec import grant_shares as shares
 from tallystick_ledger.spec.accounts import (
+    add_pending,
     check_between,
     check_can_pin,
     check_movable,
     check_open_hold_quota,
-    pin,
 )
 from tallystick_ledger.spec.refusal import require
 from tallystick_ledger.spec.signer_checks import (
-    Place,
+    RecordContext,
     check_key_and_scope,
     check_reference,
     check_reference_cap,
@@ -58,7 +58,7 @@ from tallystick_ledger.state_rows import (
 
 
 @dataclass(frozen=True, slots=True)
-class Deal:
+class HoldContext:
     """The accounts, mandate and prices to which a RESERVE refers, and the new hold's id.
 
     `mandate` is None if the payer signs, and `prices` for a FLAT hold. `debt` may be charged above
@@ -74,7 +74,7 @@ class Deal:
 
 
 @dataclass(frozen=True, slots=True)
-class Money:
+class HoldFunding:
     """A new hold's sources of funds, and the spending limits that it counts against.
 
     `own` is the payer's part, and `shares` are the grants' parts in payment order.
@@ -85,7 +85,7 @@ class Money:
     limits: list[LimitRow]
 
 
-def reserve(state: State, place: Place, record: Reserve) -> list[Effect]:
+def reserve(state: State, place: RecordContext, record: Reserve) -> list[Effect]:
     """Executes RESERVE, which creates a hold.
 
     Returns:
@@ -114,11 +114,12 @@ def reserve(state: State, place: Place, record: Reserve) -> list[Effect]:
     return open_hold(state, place, record, deal, money)
 
 
-def find_deal(state: State, place: Place, record: Reserve) -> Deal:
+def find_deal(state: State, place: RecordContext, record: Reserve) -> HoldContext:
     """Looks up the accounts, mandate and prices to which a RESERVE refers.
 
     Raises:
-        Refused: The codes of `mandates.parties`; CARD_NOT_FOUND, or the codes of `quotes.existing`;
+        Refused: The codes of `mandates.parties`; CARD_NOT_FOUND, or the codes of
+        `quotes.resolve_quote`;
             ID_CONFLICT.
     """
     terms = record.terms
@@ -126,16 +127,16 @@ def find_deal(state: State, place: Place, record: Reserve) -> Deal:
     payer, payee, mandate = mandates.parties(state, place, record, mandate_id)
     prices: CardRow | QuoteRow | None = None
     if terms is not None and record.mode is ReserveMode.QUOTE:
-        prices = quotes.existing(state, place, terms.quote, record.quote, payer.owner)
+        prices = quotes.resolve_quote(state, place, terms.quote, record.quote, payer.owner)
     elif terms is not None:
         prices = card_pricing.published_card(state, terms.card)
     hold = HoldId(place.derived_id(state))
     require(hold not in state.holds, Code.ID_CONFLICT)
     debt = Amount(0 if terms is None else terms.debt_limit)
-    return Deal(hold, payer, payee, mandate, prices, debt)
+    return HoldContext(hold, payer, payee, mandate, prices, debt)
 
 
-def check_accounts(state: State, place: Place, record: Reserve, deal: Deal) -> None:
+def check_accounts(state: State, place: RecordContext, record: Reserve, deal: HoldContext) -> None:
     """Checks a RESERVE's mandate, accounts, expiry and outstanding claims.
 
     Raises:
@@ -156,7 +157,9 @@ def check_accounts(state: State, place: Place, record: Reserve, deal: Deal) -> N
     debts.check_no_claim(state, deal.payer, deal.payee)
 
 
-def check_prices(state: State, place: Place, record: Reserve, terms: CardTerms, deal: Deal) -> None:
+def check_prices(
+    state: State, place: RecordContext, record: Reserve, terms: CardTerms, deal: HoldContext
+) -> None:
     """Checks that the rate card or quote is applicable, and that the hold fits within the caps of
     any quote or mandate.
 
@@ -177,7 +180,7 @@ def check_prices(state: State, place: Place, record: Reserve, terms: CardTerms, 
         quotes.check_covers(deal.prices, record.maximum + deal.debt)
 
 
-def check_caps(state: State, place: Place, record: Reserve, deal: Deal) -> None:
+def check_caps(state: State, place: RecordContext, record: Reserve, deal: HoldContext) -> None:
     """Checks the quotas on open holds, idempotency keys and quotes.
 
     Raises:
@@ -189,7 +192,9 @@ def check_caps(state: State, place: Place, record: Reserve, deal: Deal) -> None:
         quotes.check_cap(state, deal.prices)
 
 
-def find_money(state: State, place: Place, record: Reserve, deal: Deal) -> Money:
+def find_money(
+    state: State, place: RecordContext, record: Reserve, deal: HoldContext
+) -> HoldFunding:
     """Checks limits and funds, and splits the hold between the payer and grants.
 
     Raises:
@@ -202,15 +207,15 @@ def find_money(state: State, place: Place, record: Reserve, deal: Deal) -> Money
     )
     parts: tuple[Share, ...] = ()
     if record.destination is None:  # grants never fund cross-ledger payments
-        agreed, now_ns = shares.Agreed.by_terms(record.terms), place.timestamp_ns
-        parts = shares.choose(state, payer.owner, (payer, payee), agreed, maximum, now_ns)
+        agreed, now_ns = shares.ChargeScope.from_terms(record.terms), place.timestamp_ns
+        parts = shares.select_grants(state, payer.owner, (payer, payee), agreed, maximum, now_ns)
     own = amounts.subtract(maximum, Amount(sum(share.maximum for share in parts)))
     check_can_pin(payer, payee, own, maximum)
-    return Money(own, parts, limits)
+    return HoldFunding(own, parts, limits)
 
 
 def open_hold(
-    state: State, place: Place, record: Reserve, deal: Deal, money: Money
+    state: State, place: RecordContext, record: Reserve, deal: HoldContext, money: HoldFunding
 ) -> list[Effect]:
     """Creates the hold after all checks have passed, and returns the PIN effects, which record the
     reserved funds.
@@ -218,7 +223,7 @@ def open_hold(
     maximum = Amount(record.maximum)
     remember_reference(state, place, Group.METERING, record.reference, unique=record.unique)
     count(state, money.limits, maximum, debt=deal.debt, pin=deal.hold)
-    pin(state, record.payer_account, record.payee_account, money.own)
+    add_pending(state, record.payer_account, record.payee_account, money.own)
     hold = HoldRow(
         hold=deal.hold,
         payer_account=record.payer_account,
@@ -239,9 +244,9 @@ def open_hold(
     if record.destination is not None:
         state.destinations.put(deal.hold, DestinationRow(deal.hold, record.destination))
     if deal.mandate is not None:
-        mandates.use(state, deal.mandate, maximum)
-        mandates.remember(state, deal.hold, deal.mandate)
-    return shares.pin_hold(state, place.index, hold, money.shares)
+        mandates.consume_cap(state, deal.mandate, maximum)
+        mandates.link_hold(state, deal.hold, deal.mandate)
+    return shares.reserve_shares(state, place.index, hold, money.shares)
 
 
 def _terms_row(hold: HoldId, terms: CardTerms) -> TermsRow:

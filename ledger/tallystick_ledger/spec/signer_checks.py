@@ -23,7 +23,7 @@ from tallystick_ledger.state_rows import KeyStatus, ReferenceRow
 
 
 @dataclass(frozen=True, slots=True)
-class Place:
+class RecordContext:
     """The execution context of a record: its signer and its position in the log.
 
     `index` is within the envelope, counting CONT records. `timestamp_ns` is the block's plus the
@@ -45,7 +45,7 @@ class Place:
 
 
 def check_key_and_scope(
-    state: State, place: Place, record: Record, case: str | None = None
+    state: State, place: RecordContext, record: Record, case: str | None = None
 ) -> None:
     """Checks that the signing key is active and that its scope allows the record.
 
@@ -63,7 +63,7 @@ def check_key_and_scope(
 
 
 def check_reference(
-    state: State, place: Place, group: Group, reference: int, *, unique: bool
+    state: State, place: RecordContext, group: Group, reference: int, *, unique: bool
 ) -> None:
     """Checks that an idempotency key has not been used, if `unique` is set.
 
@@ -75,7 +75,7 @@ def check_reference(
         require(used is None, Code.REFERENCE_USED)
 
 
-def check_reference_cap(state: State, place: Place, *, unique: bool) -> None:
+def check_reference_cap(state: State, place: RecordContext, *, unique: bool) -> None:
     """Checks the signer's quota of idempotency keys, if `unique` is set.
 
     Raises:
@@ -83,11 +83,11 @@ def check_reference_cap(state: State, place: Place, *, unique: bool) -> None:
     """
     if unique:
         count = state.references.count(place.principal)
-        require(count < state.remembering().cap, Code.CAP_EXCEEDED)
+        require(count < state.reference_retention().cap, Code.CAP_EXCEEDED)
 
 
 def remember_reference(
-    state: State, place: Place, group: Group, reference: int, *, unique: bool
+    state: State, place: RecordContext, group: Group, reference: int, *, unique: bool
 ) -> None:
     """Stores an idempotency key if `unique` is set. Call it after all other checks."""
     if unique:

@@ -15,9 +15,9 @@ from tallystick_ledger.limits import MAX_MARKS
 from tallystick_ledger.records import Limit, LimitTarget, LimitWindow, Scope
 from tallystick_ledger.results import LimitDetail
 from tallystick_ledger.spec import amounts
-from tallystick_ledger.spec.key_chains import chain_of
-from tallystick_ledger.spec.refusal import Refused, found, require
-from tallystick_ledger.spec.signer_checks import Place
+from tallystick_ledger.spec.key_chains import delegation_chain
+from tallystick_ledger.spec.refusal import Refused, require, require_row
+from tallystick_ledger.spec.signer_checks import RecordContext
 from tallystick_ledger.spec.state import State
 from tallystick_ledger.state_rows import AccountRow, LimitRow, MarkRow
 from tallystick_ledger.state_rows.limit import limit_key
@@ -30,7 +30,7 @@ _NO_DEBT: Final = Amount(0)
 
 def check_limits(
     state: State,
-    place: Place,
+    place: RecordContext,
     payer: AccountRow,
     amount: Amount,
     *,
@@ -51,8 +51,8 @@ def check_limits(
     if amount == 0:
         return []
     counting = [
-        _fitting(state, place, row, above, _counted(row, amount, debt))
-        for row, above in _limits_of(state, place, payer, payee)
+        _require_headroom(state, place, row, above, _counted_amount(row, amount, debt))
+        for row, above in _applicable_limits(state, place, payer, payee)
     ]
     if pin is not None:
         marked = {mark.limit for mark in state.marks.members(pin)}
@@ -61,7 +61,9 @@ def check_limits(
     return counting
 
 
-def check_returns(state: State, place: Place, payee: AccountRow, amount: Amount) -> list[LimitRow]:
+def check_returns(
+    state: State, place: RecordContext, payee: AccountRow, amount: Amount
+) -> list[LimitRow]:
     """Checks a refund signed by a METER key against the key's spending limits, and returns those
     limits.
 
@@ -70,19 +72,19 @@ def check_returns(state: State, place: Place, payee: AccountRow, amount: Amount)
     if state.keys[place.signing_key].scope is not Scope.METER:
         return []
     limits = _limits_of_keys(state, place, payee.unit)
-    return [_fitting(state, place, row, above, amount) for row, above in limits]
+    return [_require_headroom(state, place, row, above, amount) for row, above in limits]
 
 
 def check_account_limits(
-    state: State, place: Place, payer: AccountRow, amount: Amount
+    state: State, place: RecordContext, payer: AccountRow, amount: Amount
 ) -> list[LimitRow]:
     """Checks a payment against only the account's spending limits, and returns those limits.
 
     All other limits have already counted the amount. See `check_limits`.
     """
     subject = Limit.of_one(payer.account)
-    rows = _windows_of(state, LimitTarget.ACCOUNT, subject, payer.unit)
-    return [_fitting(state, place, row, 0, amount) for row in rows]
+    rows = _subject_limits(state, LimitTarget.ACCOUNT, subject, payer.unit)
+    return [_require_headroom(state, place, row, 0, amount) for row in rows]
 
 
 def count(
@@ -95,19 +97,19 @@ def count(
 ) -> None:
     """Counts an amount, plus any allowed overrun, against the limits from `check_limits`."""
     for row in counting:
-        counted = Amount(_counted(row, amount, debt))
+        counted = Amount(_counted_amount(row, amount, debt))
         state.limits.put(row.limit_key, replace(row, used=amounts.add(row.used, counted)))
         if pin is not None:
-            _mark(state, pin, row, counted)
+            _attribute_usage(state, pin, row, counted)
 
 
-def give_back(state: State, pin: bytes, rest: Amount) -> None:
+def release_unspent(state: State, pin: bytes, rest: Amount) -> None:
     """Returns the unspent part of a closed hold or channel to the limits that counted it.
 
     `pin` is the id of the hold or channel, and `rest` its uncharged amount. Its marks are deleted.
     """
     for mark in state.marks.members(pin):
-        _uncount(state, mark, Amount(min(mark.amount, rest)))
+        _subtract_usage(state, mark, Amount(min(mark.amount, rest)))
         state.marks.remove((pin, mark.limit))
 
 
@@ -117,7 +119,7 @@ def reduce_held_usage(state: State, pin: bytes, rest: Amount) -> None:
     """
     for mark in state.marks.members(pin):
         if mark.window is LimitWindow.HELD and mark.amount > rest:
-            _uncount(state, mark, amounts.subtract(mark.amount, rest))
+            _subtract_usage(state, mark, amounts.subtract(mark.amount, rest))
             state.marks.put((pin, mark.limit), replace(mark, amount=rest))
 
 
@@ -145,11 +147,11 @@ def end_of_window(
         return _NEVER
     table = None if zone == NO_ID else state.zones[zone].table
     is_month = window is LimitWindow.MONTH
-    return found(window_end_ns(timestamp_ns, table, is_month=is_month), Code.ZONE_HORIZON)
+    return require_row(window_end_ns(timestamp_ns, table, is_month=is_month), Code.ZONE_HORIZON)
 
 
-def _limits_of(
-    state: State, place: Place, payer: AccountRow, payee: AccountId | None
+def _applicable_limits(
+    state: State, place: RecordContext, payer: AccountRow, payee: AccountId | None
 ) -> Iterator[tuple[LimitRow, int]]:
     """Yields each spending limit that applies to a payment, with the number of delegation levels by
     which it is above the signing key.
@@ -162,7 +164,7 @@ def _limits_of(
         (LimitTarget.ACCOUNT, payer.account),
         (LimitTarget.PRINCIPAL, payer.owner),
     ):
-        for row in _windows_of(state, target, Limit.of_one(owner), payer.unit):
+        for row in _subject_limits(state, target, Limit.of_one(owner), payer.unit):
             yield row, 0
     if payee is not None:
         pair = Limit.of_pair(payer.account, payee)
@@ -171,23 +173,27 @@ def _limits_of(
             yield held, 0
 
 
-def _limits_of_keys(state: State, place: Place, unit: UnitId) -> Iterator[tuple[LimitRow, int]]:
+def _limits_of_keys(
+    state: State, place: RecordContext, unit: UnitId
+) -> Iterator[tuple[LimitRow, int]]:
     """Yields the spending limits of the signing key and its delegation ancestors, each with its
     number of levels above the signing key.
     """
-    for above, line in enumerate(chain_of(state, place.signing_key)):
-        for row in _windows_of(state, LimitTarget.KEY, line, unit):
+    for above, line in enumerate(delegation_chain(state, place.signing_key)):
+        for row in _subject_limits(state, LimitTarget.KEY, line, unit):
             yield row, above
 
 
-def _windows_of(
+def _subject_limits(
     state: State, target: LimitTarget, subject: bytes, unit: UnitId
 ) -> Iterator[LimitRow]:
     rows = (state.limits.get(limit_key(target, window, subject, unit)) for window in _WINDOWS)
     return (row for row in rows if row is not None)
 
 
-def _fitting(state: State, place: Place, row: LimitRow, above: int, counted: int) -> LimitRow:
+def _require_headroom(
+    state: State, place: RecordContext, row: LimitRow, above: int, counted: int
+) -> LimitRow:
     """Returns a limit's current row if it has room for `counted`, or rejects the record.
 
     Raises:
@@ -197,13 +203,13 @@ def _fitting(state: State, place: Place, row: LimitRow, above: int, counted: int
     if current.used + counted > current.amount:
         detail = _detail(current, above, place.timestamp_ns)
         if state.rules.limits_tell_holds:
-            used = current.used - _marked(state, current)
+            used = current.used - _attributed_usage(state, current)
             detail = replace(detail, by_holds=used + counted <= current.amount)
         raise Refused(Code.LIMIT_EXCEEDED, detail.encode())
     return current
 
 
-def _counted(row: LimitRow, amount: Amount, debt: Amount) -> int:
+def _counted_amount(row: LimitRow, amount: Amount, debt: Amount) -> int:
     """Returns the amount to count against a spending limit. It includes the allowed overrun, except
     for HELD limits, which cap only funds on hold.
     """
@@ -215,13 +221,13 @@ def _detail(row: LimitRow, above: int, timestamp_ns: TimestampNs) -> LimitDetail
     return LimitDetail(row.target, row.window, above, -(-left_ns // SECOND_NS))
 
 
-def _marked(state: State, row: LimitRow) -> int:
+def _attributed_usage(state: State, row: LimitRow) -> int:
     """Returns how much of a limit's current usage belongs to holds and channels."""
     marks = (mark for mark in state.marks if mark.limit == row.limit_key)
     return sum(mark.amount for mark in marks if mark.since_ns == row.since_ns)
 
 
-def _mark(state: State, pin: bytes, row: LimitRow, amount: Amount) -> None:
+def _attribute_usage(state: State, pin: bytes, row: LimitRow, amount: Amount) -> None:
     """Records how much a hold or channel counted against a limit's current window."""
     mark = state.marks.get((pin, row.limit_key))
     if mark is not None and mark.since_ns == row.since_ns:
@@ -229,7 +235,7 @@ def _mark(state: State, pin: bytes, row: LimitRow, amount: Amount) -> None:
     state.marks.put((pin, row.limit_key), MarkRow(pin, row.limit_key, row.since_ns, amount))
 
 
-def _uncount(state: State, mark: MarkRow, amount: Amount) -> None:
+def _subtract_usage(state: State, mark: MarkRow, amount: Amount) -> None:
     """Subtracts from a spending limit's usage, unless the limit has reset since the amount was
     counted.
     """

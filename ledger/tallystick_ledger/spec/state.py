@@ -277,7 +277,7 @@ class State:
         self.destinations: Table[HoldId, DestinationRow] = Table(self.journal)
 
     def _make_limit_tables(self) -> None:
-        self.limits: Table[LimitKey, LimitRow] = Table(self.journal, member_of=self._limited)
+        self.limits: Table[LimitKey, LimitRow] = Table(self.journal, member_of=self._limit_owner)
         self.lines: Table[PublicKey, LineRow] = Table(self.journal, member_of=lambda row: row.line)
         self.marks: Table[tuple[bytes, LimitKey], MarkRow] = Table(
             self.journal, member_of=lambda row: row.pin
@@ -300,10 +300,10 @@ class State:
         state = cls(genesis)
         for position, key in enumerate(genesis.operators):
             principal = operator_principal(state.ledger_id, position)
-            state._found(principal, PrincipalType.OPERATOR, key, Scope.OPERATE)
+            state._add_genesis_principal(principal, PrincipalType.OPERATOR, key, Scope.OPERATE)
         for node in genesis.nodes:
             principal = node_principal(state.ledger_id, node.raft_id)
-            state._found(principal, PrincipalType.NODE, node.ledger_key, Scope.NODE)
+            state._add_genesis_principal(principal, PrincipalType.NODE, node.ledger_key, Scope.NODE)
         return state
 
     @property
@@ -320,7 +320,7 @@ class State:
         is_older = third is not None and timestamp_ns < third.since_ns
         return Rules.of(THIRD - 1) if is_older else self.rules
 
-    def remembering(self) -> ReferenceWindowRow:
+    def reference_retention(self) -> ReferenceWindowRow:
         """Returns the current retention period and quota for idempotency keys."""
         window_ns, cap = self.genesis.reference_window_ns, self.genesis.caps.references
         row = self.reference_window.get(None)
@@ -416,7 +416,7 @@ class State:
             return None
         return self.accounts[row.payer_account].owner
 
-    def _limited(self, row: LimitRow) -> PrincipalId:
+    def _limit_owner(self, row: LimitRow) -> PrincipalId:
         if row.target is LimitTarget.KEY:
             return self.keys[PublicKey(row.subject)].principal
         first = row.subject[:ID_BYTES]
@@ -424,7 +424,7 @@ class State:
             return PrincipalId(first)
         return self.accounts[AccountId(first)].owner
 
-    def _found(
+    def _add_genesis_principal(
         self, principal: PrincipalId, principal_type: PrincipalType, key: PublicKey, scope: Scope
     ) -> None:
         self.principals.put(principal, PrincipalRow(principal, principal_type, _GENESIS))

@@ -209,7 +209,7 @@ class Schedule(Generic[Key, Row]):
                 return
             yield row
 
-    def forget(self, before: int) -> None:
+    def prune(self, before: int) -> None:
         """Deletes up to `MAX_PRUNED_ROWS` rows scheduled earlier than `before`."""
         for _ in self.due(before):
             self._table.remove(self._entries[0][2])

@@ -2,11 +2,11 @@
 
 from tallystick_ledger.records import Tick
 from tallystick_ledger.results import Effect
-from tallystick_ledger.spec.signer_checks import Place, check_key_and_scope
+from tallystick_ledger.spec.signer_checks import RecordContext, check_key_and_scope
 from tallystick_ledger.spec.state import State
 
 
-def tick(state: State, place: Place, record: Tick) -> list[Effect]:
+def tick(state: State, place: RecordContext, record: Tick) -> list[Effect]:
     """Executes TICK, which changes nothing except log time.
 
     Raises:

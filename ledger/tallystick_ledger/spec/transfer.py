@@ -9,13 +9,13 @@ from tallystick_ledger.spec.accounts import (
     check_credit_room,
     check_funds,
     check_movable,
-    move,
     own_account,
+    post,
 )
 from tallystick_ledger.spec.exchanges import exchange
-from tallystick_ledger.spec.refusal import found
+from tallystick_ledger.spec.refusal import require_row
 from tallystick_ledger.spec.signer_checks import (
-    Place,
+    RecordContext,
     check_key_and_scope,
     check_reference,
     check_reference_cap,
@@ -25,7 +25,7 @@ from tallystick_ledger.spec.spending import check_limits, count
 from tallystick_ledger.spec.state import State
 
 
-def transfer(state: State, place: Place, record: Transfer) -> list[Effect]:
+def transfer(state: State, place: RecordContext, record: Transfer) -> list[Effect]:
     """Executes TRANSFER, which moves money between two accounts.
 
     Returns:
@@ -44,7 +44,7 @@ def transfer(state: State, place: Place, record: Transfer) -> list[Effect]:
     check_key_and_scope(state, place, record)
     check_reference(state, place, Group.MONEY, record.reference, unique=record.unique)
     debit = own_account(state, place.principal, record.debit_account, Code.DEBIT_NOT_FOUND)
-    credit = found(state.accounts.get(record.credit_account), Code.CREDIT_NOT_FOUND)
+    credit = require_row(state.accounts.get(record.credit_account), Code.CREDIT_NOT_FOUND)
     check_movable(debit)
     check_movable(credit)
     check_between(state, debit, credit)
@@ -55,5 +55,5 @@ def transfer(state: State, place: Place, record: Transfer) -> list[Effect]:
 
     remember_reference(state, place, Group.MONEY, record.reference, unique=record.unique)
     count(state, counting, amount)
-    move(state, debit.account, credit.account, amount)
+    post(state, debit.account, credit.account, amount)
     return []

@@ -16,12 +16,12 @@ from tallystick_ledger.spec.accounts import (
     check_funds,
     check_open,
     check_ordinary,
+    credit_used,
     own_account,
-    use_of_credit,
 )
-from tallystick_ledger.spec.refusal import found, require
+from tallystick_ledger.spec.refusal import require, require_row
 from tallystick_ledger.spec.signer_checks import (
-    Place,
+    RecordContext,
     check_key_and_scope,
     check_reference,
     check_reference_cap,
@@ -37,7 +37,7 @@ from tallystick_ledger.state_rows import (
 )
 
 
-def unit(state: State, place: Place, record: Unit) -> list[Effect]:
+def unit(state: State, place: RecordContext, record: Unit) -> list[Effect]:
     """Executes UNIT, which creates a unit and its issuance account.
 
     Raises:
@@ -50,7 +50,7 @@ def unit(state: State, place: Place, record: Unit) -> list[Effect]:
     require(state.units.find(record.symbol) is None, Code.UNIT_EXISTS)
     settlement = None
     if record.settlement_unit is not None:
-        settlement = found(state.units.get(record.settlement_unit), Code.UNIT_NOT_FOUND)
+        settlement = require_row(state.units.get(record.settlement_unit), Code.UNIT_NOT_FOUND)
     unit_id = UnitId(place.derived_id(state))
     require(unit_id not in state.units, Code.ID_CONFLICT)
     require(issuance_account(unit_id) not in state.accounts, Code.ID_CONFLICT)
@@ -72,7 +72,7 @@ def unit(state: State, place: Place, record: Unit) -> list[Effect]:
     return []
 
 
-def issue(state: State, place: Place, record: Issue) -> list[Effect]:
+def issue(state: State, place: RecordContext, record: Issue) -> list[Effect]:
     """Executes ISSUE, which moves new money from the issuance account to an account.
 
     Raises:
@@ -85,7 +85,7 @@ def issue(state: State, place: Place, record: Issue) -> list[Effect]:
     check_key_and_scope(state, place, record)
     check_reference(state, place, Group.UNIT, record.reference, unique=record.unique)
     check_issuer(state, place, record.unit)
-    credit = found(state.accounts.get(record.credit_account), Code.CREDIT_NOT_FOUND)
+    credit = require_row(state.accounts.get(record.credit_account), Code.CREDIT_NOT_FOUND)
     _check_not_deferred(state, record.unit)
     check_open(credit)
     require(credit.unit == record.unit, Code.UNIT_MISMATCH)
@@ -101,7 +101,7 @@ def issue(state: State, place: Place, record: Issue) -> list[Effect]:
     return []
 
 
-def burn(state: State, place: Place, record: Burn) -> list[Effect]:
+def burn(state: State, place: RecordContext, record: Burn) -> list[Effect]:
     """Executes BURN, which moves the issuer's own money back to the issuance account.
 
     Raises:
@@ -131,7 +131,7 @@ def burn(state: State, place: Place, record: Burn) -> list[Effect]:
     return []
 
 
-def credit_limit(state: State, place: Place, record: CreditLimit) -> list[Effect]:
+def credit_limit(state: State, place: RecordContext, record: CreditLimit) -> list[Effect]:
     """Executes CREDIT_LIMIT, which sets a credit limit or admits an account to netting.
 
     In a deferred unit, the limit is the highest maximum debit that JOIN may request.
@@ -143,7 +143,7 @@ def credit_limit(state: State, place: Place, record: CreditLimit) -> list[Effect
     """
     check_key_and_scope(state, place, record)
     check_issuer(state, place, record.unit)
-    account = found(state.accounts.get(record.account), Code.ACCOUNT_NOT_FOUND)
+    account = require_row(state.accounts.get(record.account), Code.ACCOUNT_NOT_FOUND)
     if not state.rules.issuers_admit:
         _check_not_deferred(state, record.unit)
     require(not account.flags & AccountFlags.CLOSED, Code.ACCOUNT_CLOSED)
@@ -168,17 +168,17 @@ def _admit(state: State, account: AccountRow, highest: Amount) -> None:
     member = state.members.get(account.account)
     if member is not None and member.maximum_debit > highest:
         state.members.put(account.account, replace(member, maximum_debit=highest))
-        limit = max(highest, use_of_credit(account))
+        limit = max(highest, credit_used(account))
         state.put_account(replace(account, credit_limit=limit))
 
 
-def check_issuer(state: State, place: Place, unit_id: UnitId) -> None:
+def check_issuer(state: State, place: RecordContext, unit_id: UnitId) -> None:
     """Checks that a unit exists and that the signer is its issuer.
 
     Raises:
         Refused: UNIT_NOT_FOUND.
     """
-    unit_row = found(state.units.get(unit_id), Code.UNIT_NOT_FOUND)
+    unit_row = require_row(state.units.get(unit_id), Code.UNIT_NOT_FOUND)
     require(unit_row.issuer == place.principal, Code.UNIT_NOT_FOUND)
 
 

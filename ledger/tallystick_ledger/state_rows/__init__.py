@@ -117,7 +117,7 @@ ROW_TYPES: Final[dict[Table, type[Row]]] = {
 
 def framed(row: Row) -> bytes:
     """Encodes a row with its table number and length, as in digests and snapshots."""
-    return _framed(row.TABLE, row.encode())
+    return _frame_row(row.TABLE, row.encode())
 
 
 def split_rows(data: bytes) -> Iterator[tuple[int, bytes]]:
@@ -150,11 +150,11 @@ def digest(ledger_id: LedgerId, rows: Iterable[Row]) -> bytes:
             if key == previous:
                 raise RowError(f"duplicate key in table {row_type.TABLE.name}")
             previous = key
-            state.update(_framed(row_type.TABLE, content))
+            state.update(_frame_row(row_type.TABLE, content))
     return state.digest()
 
 
-def _framed(table: Table, content: bytes) -> bytes:
+def _frame_row(table: Table, content: bytes) -> bytes:
     return _ROW_PREFIX.pack(table, 0, len(content)) + content
 
 

@@ -13,7 +13,7 @@ from tallystick_loadtests.profiles import Profile
 _VERSION = re.compile(r"\d+(?:\.\w+)+")
 
 
-class PeerName(StrEnum):
+class BaselineName(StrEnum):
     ETCD = "etcd"
     POSTGRES = "postgres"
 
@@ -30,15 +30,17 @@ class Figures:
     p50_ms: float
     p99_ms: float
 
-    def over(self, other: Self) -> "Figures":
-        return _each(lambda pair: round(pair[0] / pair[1], 3), (self, other))
+    def ratio_to(self, other: Self) -> "Figures":
+        return _combine_fields(lambda pair: round(pair[0] / pair[1], 3), (self, other))
 
 
 def medians(runs: Sequence[Figures]) -> Figures:
-    return _each(lambda values: round(statistics.median(values), 3), runs)
+    return _combine_fields(lambda values: round(statistics.median(values), 3), runs)
 
 
-def _each(combine: Callable[[tuple[float, ...]], float], runs: Sequence[Figures]) -> Figures:
+def _combine_fields(
+    combine: Callable[[tuple[float, ...]], float], runs: Sequence[Figures]
+) -> Figures:
     return Figures(*map(combine, zip(*map(astuple, runs), strict=True)))
 
 
@@ -66,7 +68,7 @@ class Peer(Protocol):
         """
 
 
-def version_in(text: str) -> str:
+def parse_version(text: str) -> str:
     """Returns the first version number in a program's output."""
     found = _VERSION.search(text)
     return found[0] if found else "of unknown version"

@@ -12,7 +12,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Final
 
-from tallystick_loadtests.baselines.baseline_interface import Figures, Peer, PeerName, medians
+from tallystick_loadtests.baselines.baseline_interface import BaselineName, Figures, Peer, medians
 from tallystick_loadtests.baselines.etcd import Etcd
 from tallystick_loadtests.baselines.postgres import Postgres
 from tallystick_loadtests.errors import InvalidRunError, UnsupportedProfileError
@@ -23,9 +23,9 @@ from tallystick_loadtests.report import Report
 from tallystick_loadtests.run import run
 from tallystick_loadtests.session import Settings
 
-PEERS: Final[dict[PeerName, Callable[[Path], Peer]]] = {
-    PeerName.ETCD: lambda _directory: Etcd.find(),
-    PeerName.POSTGRES: Postgres.find,
+PEERS: Final[dict[BaselineName, Callable[[Path], Peer]]] = {
+    BaselineName.ETCD: lambda _directory: Etcd.find(),
+    BaselineName.POSTGRES: Postgres.find,
 }
 
 
@@ -37,7 +37,7 @@ class Pair:
     peer: Figures
 
     @property
-    def of_ledger(self) -> Figures:
+    def ledger_results(self) -> Figures:
         latency_ms = self.ledger.latency_ms
         return Figures(self.ledger.transfers_per_s, latency_ms["p50"], latency_ms["p99"])
 
@@ -59,9 +59,9 @@ class Comparison:
     def medians(self) -> dict[str, Figures]:
         """The median results of the ledger and the baseline, and their median ratios."""
         return {
-            "ledger": medians([pair.of_ledger for pair in self.pairs]),
+            "ledger": medians([pair.ledger_results for pair in self.pairs]),
             "peer": medians([pair.peer for pair in self.pairs]),
-            "ratio": medians([pair.of_ledger.over(pair.peer) for pair in self.pairs]),
+            "ratio": medians([pair.ledger_results.ratio_to(pair.peer) for pair in self.pairs]),
         }
 
     @property
@@ -108,7 +108,7 @@ class Comparisons:
 
 
 def compare(
-    names: Sequence[PeerName],
+    names: Sequence[BaselineName],
     profile: Profile | None,
     directory: Path,
     screen: Screen,
@@ -130,7 +130,7 @@ def compare(
     directory = directory.resolve()  # the programs run in other working directories
     plan = [
         (peer, each)
-        for peer in _found(names, directory)
+        for peer in _find_baselines(names, directory)
         for each in _profiles_to_run(peer, profile)
     ]
     return Comparisons(
@@ -141,7 +141,7 @@ def compare(
                 each,
                 peer.title,
                 tuple(
-                    _pair(peer, Settings(nodes, each, seconds), directory, screen)
+                    _run_pair(peer, Settings(nodes, each, seconds), directory, screen)
                     for _ in range(pairs)
                 ),
             )
@@ -150,7 +150,7 @@ def compare(
     )
 
 
-def _found(names: Sequence[PeerName], directory: Path) -> list[Peer]:
+def _find_baselines(names: Sequence[BaselineName], directory: Path) -> list[Peer]:
     return [PEERS[name](directory) for name in dict.fromkeys(names)]
 
 
@@ -166,7 +166,7 @@ def _profiles_to_run(peer: Peer, profile: Profile | None) -> tuple[Profile, ...]
     return (profile,)
 
 
-def _pair(peer: Peer, settings: Settings, directory: Path, screen: Screen) -> Pair:
+def _run_pair(peer: Peer, settings: Settings, directory: Path, screen: Screen) -> Pair:
     with TemporaryDirectory(prefix="ledger-", dir=directory, ignore_cleanup_errors=True) as place:
         report = run(settings, Path(place), screen)
     if report.lost:
@@ -179,8 +179,8 @@ def _pair(peer: Peer, settings: Settings, directory: Path, screen: Screen) -> Pa
             settings.profile, Path(place), nodes=settings.nodes, seconds=settings.seconds
         )
     pair = Pair(report, figures)
-    screen.say(
-        f"{settings.profile}: {pair.of_ledger.transfers_per_s:,.0f} transfers/s, "
+    screen.print_line(
+        f"{settings.profile}: {pair.ledger_results.transfers_per_s:,.0f} transfers/s, "
         f"{peer.title} {figures.transfers_per_s:,.0f}"
     )
     return pair

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Final, Self
 
 from tallystick_cluster.layout import free_addresses
-from tallystick_loadtests.baselines.baseline_interface import Figures, version_in
+from tallystick_loadtests.baselines.baseline_interface import Figures, parse_version
 from tallystick_loadtests.baselines.programs import (
     ANSWER_TIMEOUT_S,
     Programs,
@@ -64,7 +64,7 @@ class Etcd:
                 'Go: see "Install the peers" in loadtests/README.md'
             )
         programs = Programs(Path(), environment_without("ETCD_"))
-        return cls(server, load_tool, version_in(programs.run(server, "--version")))
+        return cls(server, load_tool, parse_version(programs.run(server, "--version")))
 
     def measure(self, profile: Profile, directory: Path, *, nodes: int, seconds: float) -> Figures:
         """Starts a cluster, warms it up and measures puts for about `seconds`."""

@@ -20,7 +20,7 @@ from tempfile import TemporaryDirectory
 from typing import Final, Self
 
 from tallystick_cluster.random_transfers import quantiles
-from tallystick_loadtests.baselines.baseline_interface import Figures, version_in
+from tallystick_loadtests.baselines.baseline_interface import Figures, parse_version
 from tallystick_loadtests.baselines.programs import (
     ANSWER_TIMEOUT_S,
     Programs,
@@ -71,7 +71,9 @@ class Postgres:
         Raises:
             PeerMissingError: The programs were not found, or no suitable user can run them.
         """
-        versions = sorted(DEBIAN.glob("*/bin"), key=lambda path: _number(path.parent), reverse=True)
+        versions = sorted(
+            DEBIAN.glob("*/bin"), key=lambda path: _directory_version(path.parent), reverse=True
+        )
         places = [*map(Path, os.get_exec_path()), *versions]
         binaries = next((place for place in places if _has_all(place)), None)
         if binaries is None:
@@ -88,7 +90,7 @@ class Postgres:
                 f"PostgreSQL refuses to run as root, and the user {USER} cannot access "
                 f"{directory}: choose another directory with --dir"
             ) from error
-        version = version_in(programs.run(binaries / "postgres", "--version"))
+        version = parse_version(programs.run(binaries / "postgres", "--version"))
         return cls(binaries, programs.user, version)
 
     def measure(self, profile: Profile, directory: Path, *, nodes: int, seconds: float) -> Figures:
@@ -100,8 +102,8 @@ class Postgres:
         with TemporaryDirectory(prefix="tallystick-") as sockets:
             connection = {"PGHOST": sockets, "PGPORT": PORT, "PGUSER": USER, "PGDATABASE": USER}
             programs = Programs(directory, environment_without("PG") | connection, self._user)
-            programs.give(directory)
-            programs.give(Path(sockets))
+            programs.chown(directory)
+            programs.chown(Path(sockets))
             with self._servers(programs, standbys=nodes // 2):
                 self._query(programs, SCHEMA)
                 return self._load(programs, profile, seconds)
@@ -135,13 +137,13 @@ class Postgres:
         with ExitStack() as stack:
             waited_for = f"{standbys} (*)" if standbys else ""
             servers = [stack.enter_context(self._server(programs, primary, 0, waited_for))]
-            wait_until(lambda: self._says(programs, "SELECT 1", "1"), servers)
+            wait_until(lambda: self._query_is_true(programs, "SELECT 1", "1"), servers)
             for number in range(1, standbys + 1):
                 data = programs.directory / f"standby{number}"
                 copying = ("--write-recovery-conf", "--checkpoint=fast", "--no-sync")
                 self._run(programs, "pg_basebackup", f"--pgdata={data}", *copying)
                 servers.append(stack.enter_context(self._server(programs, data, number, "")))
-            wait_until(lambda: self._says(programs, _SYNCHRONOUS, str(standbys)), servers)
+            wait_until(lambda: self._query_is_true(programs, _SYNCHRONOUS, str(standbys)), servers)
             yield
 
     def _server(
@@ -165,7 +167,7 @@ class Postgres:
         options = ("--no-psqlrc", "--quiet", "--no-align", "--tuples-only", "--set=ON_ERROR_STOP=1")
         return self._run(programs, "psql", *options, f"--command={sql}").strip()
 
-    def _says(self, programs: Programs, sql: str, answer: str) -> bool:
+    def _query_is_true(self, programs: Programs, sql: str, answer: str) -> bool:
         try:
             return self._query(programs, sql) == answer
         except PeerFailedError:
@@ -176,7 +178,7 @@ def _has_all(directory: Path) -> bool:
     return all(shutil.which(name, path=str(directory)) for name in PROGRAMS)
 
 
-def _number(version: Path) -> float:
+def _directory_version(version: Path) -> float:
     """Returns the version in a Debian directory name, or 0 if it is not a number."""
     try:
         return float(version.name)

@@ -54,7 +54,7 @@ class Programs:
     environment: dict[str, str]
     user: pwd.struct_passwd | None = None
 
-    def give(self, path: Path) -> None:
+    def chown(self, path: Path) -> None:
         """Makes `user`, if set, the owner of `path`."""
         if self.user is not None:
             os.chown(path, self.user.pw_uid, self.user.pw_gid)
@@ -64,7 +64,7 @@ class Programs:
         path = self.directory / name
         path.touch(mode=0o600)
         path.write_text(text, encoding="utf-8")
-        self.give(path)
+        self.chown(path)
         return path
 
     def run(self, *command: str | Path, timeout_s: float = ANSWER_TIMEOUT_S) -> str:

@@ -38,10 +38,10 @@ class CallerDriver:
         ) as client:
             await client.status()  # connects
             pacer.start()
-            await asyncio.gather(*(self._work(client, pacer) for _ in range(self.callers)))
+            await asyncio.gather(*(self._run_caller(client, pacer) for _ in range(self.callers)))
             self.outcome.elapsed_s = pacer.elapsed_s
 
-    async def _work(self, client: AsyncClient, pacer: Pacer) -> None:
+    async def _run_caller(self, client: AsyncClient, pacer: Pacer) -> None:
         outcome, generator = self.outcome, self.generator
         accounts = self.party.account_ids
         while (turn := await pacer.next()) is not None:

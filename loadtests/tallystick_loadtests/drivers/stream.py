@@ -12,7 +12,7 @@ from typing import Final
 
 from grpc import aio
 
-from tallystick_loadtests.connection import Leader, StreamCall, Target, submit_stream
+from tallystick_loadtests.connection import LeaderTracker, StreamCall, Target, submit_stream
 from tallystick_loadtests.response_counts import Outcome
 from tallystick_loadtests.send_schedule import Pacer
 from tallystick_proto.transport import wire
@@ -30,7 +30,7 @@ class StreamDriver:
     def __init__(self, target: Target, messages: list[bytes], window: int) -> None:
         self.outcome = Outcome()
         self._target = target
-        self._leader = Leader(target)
+        self._leader = LeaderTracker(target)
         self._messages = messages
         self._window = window
         self._again: deque[Sent] = deque()
@@ -53,7 +53,7 @@ class StreamDriver:
             self.outcome.interruptions += 1
             self._again.extendleft(reversed(self._under_way))
             self._under_way.clear()
-            await asyncio.sleep(self._leader.failed(self._hint))
+            await asyncio.sleep(self._leader.on_failure(self._hint))
             self._hint = None
         self.outcome.elapsed_s = pacer.elapsed_s
 
@@ -69,7 +69,7 @@ class StreamDriver:
                     await self._changed.wait()
                     continue
                 answer = await asyncio.wait_for(call.read(), ANSWER_TIMEOUT_S)
-                if not isinstance(answer, wire.SubmitResponse) or not self._take(answer):
+                if not isinstance(answer, wire.SubmitResponse) or not self._handle_response(answer):
                     return False
                 room.release()
             await writer
@@ -81,7 +81,7 @@ class StreamDriver:
             call.cancel()
         return True
 
-    def _take(self, answer: wire.SubmitResponse) -> bool:
+    def _handle_response(self, answer: wire.SubmitResponse) -> bool:
         position, since_s = self._under_way[0]
         if not self.outcome.take(answer, position, (time.perf_counter() - since_s) * 1000):
             self._hint = answer.leader

@@ -11,7 +11,7 @@ from typing import Final
 from grpc import aio
 
 from tallystick_cluster.random_transfers import AsyncSubmit, async_submitter
-from tallystick_loadtests.connection import Leader, Target
+from tallystick_loadtests.connection import LeaderTracker, Target
 from tallystick_loadtests.response_counts import Outcome
 from tallystick_loadtests.send_schedule import Pacer
 
@@ -23,7 +23,7 @@ class UnaryDriver:
 
     def __init__(self, target: Target, messages: list[bytes], workers: int) -> None:
         self.outcome = Outcome()
-        self._leader = Leader(target)
+        self._leader = LeaderTracker(target)
         self._target = target
         self._messages = messages
         self._workers = workers
@@ -37,7 +37,7 @@ class UnaryDriver:
             for channel in self._channels.values():
                 await asyncio.wait_for(channel.channel_ready(), ANSWER_TIMEOUT_S)
             pacer.start()
-            await asyncio.gather(*(self._work(pacer) for _ in range(self._workers)))
+            await asyncio.gather(*(self._run_worker(pacer) for _ in range(self._workers)))
             self.outcome.elapsed_s = pacer.elapsed_s
         finally:
             for channel in self._channels.values():
@@ -49,7 +49,7 @@ class UnaryDriver:
             self._submits[address] = async_submitter(channel)
         return self._submits[address]
 
-    async def _work(self, pacer: Pacer) -> None:
+    async def _run_worker(self, pacer: Pacer) -> None:
         outcome, messages = self.outcome, self._messages
         while (turn := await pacer.next()) is not None:
             position, since_s = turn
@@ -67,4 +67,4 @@ class UnaryDriver:
                     hint = answer.leader
                 outcome.interruptions += 1
                 if self._leader.address == address:  # no other worker has switched nodes yet
-                    await asyncio.sleep(self._leader.failed(hint))
+                    await asyncio.sleep(self._leader.on_failure(hint))

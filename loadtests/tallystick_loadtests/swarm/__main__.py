@@ -35,7 +35,7 @@ from tallystick_loadtests.swarm.run import (
     read_back,
     run_swarm,
 )
-from tallystick_loadtests.work_directory import complaints, working_directory
+from tallystick_loadtests.work_directory import exit_on_error, working_directory
 
 DEFAULT_NODES = 3
 
@@ -70,7 +70,7 @@ def run(
     screen = Screen(Console(stderr=as_json or not sys.stdout.isatty()))
     numbers = tuple(int(number) for number in steps.split(",") if number)
     settings = SwarmSettings(nodes, users, bulk_users, seconds, user_rate, numbers, step_s, workers)
-    with complaints("locust"), working_directory("locust", directory) as chosen:
+    with exit_on_error("locust"), working_directory("locust", directory) as chosen:
         report, code = run_swarm(settings, chosen, screen)
         if code and not as_json:
             typer.echo((chosen / LOAD / "locust.log").read_text(), err=True)
@@ -100,7 +100,7 @@ def prepare_load(
     ] = 10,
 ) -> None:
     """Add permanent test accounts to a running ledger, and write a load directory for Locust."""
-    with complaints("locust"):
+    with exit_on_error("locust"):
         prepare_ledger(profile, key, out, payers=payers, accounts_each=accounts)
     typer.echo(
         f"locust: added a test unit, {payers + 1} principals and {payers * accounts:,} accounts to "
@@ -113,7 +113,7 @@ def prepare_load(
 @app.command()
 def verify(load: Annotated[Path, typer.Argument(help="The load directory.")]) -> None:
     """Check that the test accounts have exactly the balances that Locust's transfers explain."""
-    with complaints("locust"):
+    with exit_on_error("locust"):
         count = verify_balances(LoadDirectory.open(load))
     typer.echo(f"locust: all {count:,} balances match the acknowledged transfers", err=True)
 
@@ -124,7 +124,7 @@ _OwnDirectory = Annotated[Path, typer.Option("--dir", help="The cluster's direct
 @app.command("up", hidden=True)
 def up(directory: _OwnDirectory) -> None:
     """Start a cluster and prepare its load directory."""
-    with complaints("locust"):
+    with exit_on_error("locust"):
         layout = start_cluster(directory, nodes=DEFAULT_NODES)
         prepare(layout, directory / LOAD)
     typer.echo(f"locust: {DEFAULT_NODES} nodes are running in {directory}", err=True)
@@ -133,7 +133,7 @@ def up(directory: _OwnDirectory) -> None:
 @app.command("check", hidden=True)
 def check(directory: _OwnDirectory) -> None:
     """Stop the cluster and check that every acknowledged envelope was stored."""
-    with complaints("locust"):
+    with exit_on_error("locust"):
         acknowledged, lost = read_back(ClusterLayout.open(directory), directory / LOAD)
     typer.echo(
         f"locust: {lost} of {acknowledged:,} acknowledged envelopes are missing from the disk of "

@@ -22,7 +22,7 @@ from tallystick.errors import TallystickError
 from tallystick_ledger.results import Cause
 from tallystick_ledger.state_rows import AccountRow
 from tallystick_loadtests.errors import InvalidRunError, WrongMoneyError
-from tallystick_loadtests.work_directory import complaints
+from tallystick_loadtests.work_directory import exit_on_error
 
 # A gateway may end a response before its charge is committed.
 SETTLE_TIMEOUT_S: Final = 30.0
@@ -107,7 +107,7 @@ def main(
     key: Annotated[Path | None, typer.Option()] = None,
     since: int = 0,
 ) -> None:
-    with complaints("locust"):
+    with exit_on_error("locust"):
         try:
             with Client.from_profile(profile, key=key) as client:
                 if since:

@@ -11,9 +11,9 @@ from typing import Final
 
 import grpc
 
-from tallystick_cluster.random_transfers import UNDECIDED, Submit, codes_of, submitter
+from tallystick_cluster.random_transfers import UNDECIDED, Submit, status_codes, submitter
 from tallystick_ledger.codes import Code
-from tallystick_loadtests.connection import CHANNEL_OPTIONS, Leader, Target
+from tallystick_loadtests.connection import CHANNEL_OPTIONS, LeaderTracker, Target
 from tallystick_loadtests.response_counts import refused_results
 from tallystick_proto.transport import wire
 
@@ -32,7 +32,7 @@ class SwarmClient:
     """Submits messages to the leader, following redirects and retrying failures."""
 
     def __init__(self, target: Target, sleep: Callable[[float], None] = time.sleep) -> None:
-        self._leader = Leader(target)
+        self._leader = LeaderTracker(target)
         self._credentials = grpc.ssl_channel_credentials(target.ca_pem)
         self._submits: dict[str, Submit] = {}
         self._sleep = sleep
@@ -48,29 +48,29 @@ class SwarmClient:
             address = self._leader.address
             hint = None
             try:
-                answer = self._at(address)(message, timeout=PATIENCE_S)
+                answer = self._stub_for(address)(message, timeout=PATIENCE_S)
             except grpc.RpcError as error:
                 reason = f"no response: {error.code().name}"
             else:
                 code = Code(int.from_bytes(answer.outcomes[:2], "little"))
                 if code not in UNDECIDED:
-                    return _accepted(answer)
+                    return _require_accepted(answer)
                 reason, hint = code.name, answer.leader
             if time.perf_counter() > give_up_s:
                 raise NoAnswerError(reason)
             if self._leader.address == address:  # no other user has switched nodes yet
-                self._sleep(self._leader.failed(hint))
+                self._sleep(self._leader.on_failure(hint))
 
-    def _at(self, address: str) -> Submit:
+    def _stub_for(self, address: str) -> Submit:
         if address not in self._submits:
             channel = grpc.secure_channel(address, self._credentials, options=CHANNEL_OPTIONS)
             self._submits[address] = submitter(channel)
         return self._submits[address]
 
 
-def _accepted(answer: wire.SubmitResponse) -> wire.SubmitResponse:
+def _require_accepted(answer: wire.SubmitResponse) -> wire.SubmitResponse:
     """Returns the response, or raises `NotAcceptedError` if anything was rejected."""
-    bad = codes_of(answer) - {Code.OK, Code.DUPLICATE}
+    bad = status_codes(answer) - {Code.OK, Code.DUPLICATE}
     if bad:
         raise NotAcceptedError(", ".join(sorted(code.name for code in bad)))
     if refused := refused_results(answer.results):

@@ -5,7 +5,7 @@
     DIR/load.json            endpoints and genesis
     DIR/ca.pem               certificates to trust
     DIR/population.json      the payers and their keys
-    DIR/told-PID.json        one process's statistics: `Told`
+    DIR/told-PID.json        one process's statistics: `WorkerStats`
     DIR/acknowledged-PID     SHA-256 of the header of each acknowledged envelope, 32 bytes each
     DIR/moved-ID.json        what one run of one process paid: `money.Movements`
 
@@ -31,7 +31,7 @@ _POPULATION: Final = "population.json"
 
 
 @dataclass(frozen=True, slots=True)
-class Told:
+class WorkerStats:
     """The statistics that one Locust worker reports.
 
     `signed` envelopes were ready before the users started, while `signed_late` ones slowed them
@@ -92,14 +92,14 @@ class LoadDirectory:
             )
         return cls.open(Path(path))
 
-    def tell(self, told: Told, acknowledged: list[bytes]) -> None:
+    def write_stats(self, told: WorkerStats, acknowledged: list[bytes]) -> None:
         """Writes this process's statistics and acknowledged header digests."""
         (self.path / f"told-{os.getpid()}.json").write_text(json.dumps(asdict(told)))
         (self.path / f"acknowledged-{os.getpid()}").write_bytes(b"".join(acknowledged))
 
-    def told(self) -> list[Told]:
+    def read_stats(self) -> list[WorkerStats]:
         paths = sorted(self.path.glob("told-*.json"))
-        return [Told(**json.loads(path.read_text())) for path in paths]
+        return [WorkerStats(**json.loads(path.read_text())) for path in paths]
 
     def acknowledged(self) -> list[bytes]:
         """Reads the header digests of the envelopes acknowledged to all workers."""

@@ -65,7 +65,7 @@ def verify_balances(load: LoadDirectory) -> int:
             for path in load.path.glob("moved-*.json"):
                 movements = Movements.read(path)
                 if movements.undecided:
-                    _decide(client, movements)
+                    _resolve_unknown(client, movements)
                     movements.write(load.path)
                 net.update(movements.net)
             for party in load.population.parties:
@@ -85,7 +85,7 @@ def verify_balances(load: LoadDirectory) -> int:
     return count
 
 
-def _decide(client: Client, movements: Movements) -> None:
+def _resolve_unknown(client: Client, movements: Movements) -> None:
     for envelope in list(movements.undecided):
         try:
             if client.submit(envelope, deadline_s=_RESEND_DEADLINE_S).ok:

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from tallystick_loadtests.hardware_probes import Machine
-from tallystick_loadtests.swarm.directory import Told
+from tallystick_loadtests.swarm.directory import WorkerStats
 
 # The CPU utilization at which a Locust process counts as saturated.
 BOUND_SHARE = 0.9
@@ -58,7 +58,7 @@ class SwarmReport:
         return sum(each.failures for each in self.by_name.values())
 
 
-def requests_of(statistics: list[dict[str, Any]]) -> dict[str, Requests]:
+def request_stats(statistics: list[dict[str, Any]]) -> dict[str, Requests]:
     return {each["name"]: _requests(each) for each in statistics}
 
 
@@ -89,11 +89,11 @@ def _quantile(times: Counter[float], share: float) -> float:
     return 0.0
 
 
-def busiest(told: list[Told]) -> float:
+def max_worker_cpu(told: list[WorkerStats]) -> float:
     """Returns the CPU utilization of the busiest worker, as a fraction of one core."""
     return round(max((each.cpu_s / each.wall_s for each in told if each.wall_s), default=0.0), 2)
 
 
-def transfers_per_s(told: list[Told]) -> float:
+def transfers_per_s(told: list[WorkerStats]) -> float:
     wall_s = max((each.wall_s for each in told), default=0.0)
     return round(sum(each.transfers for each in told) / wall_s, 1) if wall_s else 0.0

@@ -32,15 +32,15 @@ from tallystick_loadtests.profiles import SHAPES, Profile
 from tallystick_loadtests.progress import Screen
 from tallystick_loadtests.resource_usage import Usage, growth
 from tallystick_loadtests.session import READ_NODE, Session
-from tallystick_loadtests.setup import populate, target_of
+from tallystick_loadtests.setup import cluster_target, populate
 from tallystick_loadtests.swarm.directory import DIRECTORY_VARIABLE, LoadDirectory
 from tallystick_loadtests.swarm.local_cluster import LOAD
 from tallystick_loadtests.swarm.money import verify_balances
 from tallystick_loadtests.swarm.report_statistics import (
     BOUND_SHARE,
     SwarmReport,
-    busiest,
-    requests_of,
+    max_worker_cpu,
+    request_stats,
     transfers_per_s,
 )
 
@@ -115,7 +115,7 @@ def prepare(layout: ClusterLayout, directory: Path) -> LoadDirectory:
     """
     shape = SHAPES[Profile.UNARY]
     plan = populate(layout, parties=shape.parties, accounts_each=shape.accounts_each)
-    return LoadDirectory.write(directory, target_of(layout), plan.population)
+    return LoadDirectory.write(directory, cluster_target(layout), plan.population)
 
 
 def prepare_ledger(
@@ -182,7 +182,7 @@ def run_swarm(settings: SwarmSettings, directory: Path, screen: Screen) -> tuple
     """
     with Session.open(directory, settings.nodes, Profile.UNARY, screen) as session:
         machine = session.machine()
-        target = target_of(session.layout)
+        target = cluster_target(session.layout)
         load = LoadDirectory.write(directory / LOAD, target, session.population)
         before = Usage.of(session.layout)
         with screen.phase("locust, including signing"):
@@ -192,10 +192,10 @@ def run_swarm(settings: SwarmSettings, directory: Path, screen: Screen) -> tuple
         session.stop()
         acknowledged = load.acknowledged()
         session.acknowledged.add_digests(acknowledged)
-        told = load.told()
+        told = load.read_stats()
         if not code and not any(each.transfers for each in told):
             raise InvalidRunError(f"no request succeeded; see {load.path / 'locust.log'}")
-        busy = busiest(told)
+        busy = max_worker_cpu(told)
         cpu_s = growth(after.cpu_s, before.cpu_s)
         cpu_s["client"] = round(sum(each.cpu_s for each in told), 2)
         # Locust adds `.json` to the name.
@@ -207,13 +207,13 @@ def run_swarm(settings: SwarmSettings, directory: Path, screen: Screen) -> tuple
             workers=settings.workers,
             seconds=settings.length_s,
             transfers_per_s=transfers_per_s(told),
-            by_name=requests_of(json.loads(statistics.read_text())),
+            by_name=request_stats(json.loads(statistics.read_text())),
             signed_late=sum(each.signed_late for each in told),
             locust_busy=busy,
             locust_bound=busy >= BOUND_SHARE,
             cpu_s=cpu_s,
             acknowledged=len(acknowledged),
-            lost=session.lost(),
+            lost=session.count_lost(),
             machine=machine,
             git_commit=git_commit(),
         ), code

@@ -10,8 +10,8 @@ is consistent with it.
 Optionally, the executable specification applies the same blocks, and must agree with the kernel on
 every leaf. It is an independent implementation and is slow: a few thousand records per second.
 
-Cited records are resolved from the audit's own results (`_Past`). These are stored in a temporary
-file, so memory grows by only 24 bytes per block.
+Cited records are resolved from the audit's own results (`_AuditedBlocks`). These are stored in a
+temporary file, so memory grows by only 24 bytes per block.
 """
 
 import os
@@ -35,8 +35,8 @@ from tallystick_ledger.spec.digest import digest
 from tallystick_ledger.spec.state import State
 from tallystick_ledger.state_rows import KeyRow, KeyStatus, Table
 from tallystick_node.applying.applied_rows import encode_applied
-from tallystick_node.applying.cited_payments import citations_of
-from tallystick_node.directory_sync import private
+from tallystick_node.applying.cited_payments import load_citations
+from tallystick_node.directory_sync import owner_only_opener
 from tallystick_node.errors import NodeError
 from tallystick_node.storage import Store
 
@@ -56,7 +56,7 @@ class AuditError(NodeError):
         self.block = block
 
 
-class Blocks(Protocol):
+class BlockSource(Protocol):
     """A source of log blocks that supports iteration and lookup by number."""
 
     def __iter__(self) -> Iterator[bytes]:
@@ -67,7 +67,7 @@ class Blocks(Protocol):
 
 
 @dataclass(slots=True)
-class Audited:
+class AuditResult:
     """Totals and final hashes (32 bytes each) of a successful audit.
 
     `records` includes CONT records. `signatures` counts those of envelopes, proofs of possession
@@ -92,7 +92,7 @@ class Audited:
 
 def audit(
     genesis: Genesis,
-    blocks: Blocks,
+    blocks: BlockSource,
     *,
     signed: Mapping[int, bytes],
     by_specification: bool = False,
@@ -100,7 +100,7 @@ def audit(
     random_bytes: Callable[[int], bytes] = os.urandom,
     on_block: Callable[[int], None] = lambda _: None,
     on_applied: Callable[[bytes, Applied], None] = lambda _, __: None,
-) -> Audited:
+) -> AuditResult:
     """Replays a log from a trusted genesis, verifying every block and signature.
 
     `signed` has the 32-byte log roots that nodes have signed, by tree size. `by_specification`
@@ -111,13 +111,13 @@ def audit(
     Raises:
         AuditError: A check failed. The audit stops at the first failure.
     """
-    kernel, found = Kernel(genesis.encode()), Audited()
-    second = _Specification(genesis) if by_specification else None
+    kernel, found = Kernel(genesis.encode()), AuditResult()
+    second = _SpecCrossCheck(genesis) if by_specification else None
     start = kernel.status()
     next_sequence, min_timestamp_ns = start.next_sequence, start.min_next_timestamp_ns
     rules_version = start.rules_version
     with tempfile.TemporaryFile("w+b") as rows:
-        past = _Past(blocks, rows)
+        past = _AuditedBlocks(blocks, rows)
         for number, block in enumerate(blocks, 1):
             check = check_block(
                 block,
@@ -134,7 +134,7 @@ def audit(
             if check.code:
                 raise AuditError(number, f"{Code(check.code).name}: {check.detail}")
             try:
-                applied = kernel.apply(block, threads, citations_of(past, block))
+                applied = kernel.apply(block, threads, load_citations(past, block))
             except BlockError as error:
                 raise AuditError(number, str(error)) from error
             past.add(applied)
@@ -149,7 +149,7 @@ def audit(
             found.first_ns = found.first_ns or applied.timestamp_ns
             found.last_ns = applied.timestamp_ns
             if found.envelopes in signed:
-                _compare(number, found.envelopes, signed, kernel.status().tree_root)
+                _check_signed_root(number, found.envelopes, signed, kernel.status().tree_root)
                 found.compared.append(found.envelopes)
             on_block(number)
             on_applied(block, applied)
@@ -163,7 +163,7 @@ def audit(
     return found
 
 
-def _compare(number: int, size: int, signed: Mapping[int, bytes], root: bytes) -> None:
+def _check_signed_root(number: int, size: int, signed: Mapping[int, bytes], root: bytes) -> None:
     if signed[size] != root:
         raise AuditError(
             number,
@@ -172,7 +172,7 @@ def _compare(number: int, size: int, signed: Mapping[int, bytes], root: bytes) -
         )
 
 
-def _finish(kernel: Kernel, found: Audited, signed: Mapping[int, bytes]) -> None:
+def _finish(kernel: Kernel, found: AuditResult, signed: Mapping[int, bytes]) -> None:
     """Checks the invariants and remaining checkpoints, and records the final hashes."""
     broken = kernel.verify_invariants()
     if broken:
@@ -193,7 +193,7 @@ def _is_active(kernel: Kernel, key: PublicKey) -> bool:
     return row is not None and KeyRow.decode(row).status is KeyStatus.ACTIVE
 
 
-class _Specification:
+class _SpecCrossCheck:
     """Cross-checks the Rust kernel against the executable specification."""
 
     def __init__(self, genesis: Genesis) -> None:
@@ -213,10 +213,10 @@ class _Specification:
         return digest(self._state)
 
 
-class _Past:
+class _AuditedBlocks:
     """The blocks audited so far and their results, for resolving cited records."""
 
-    def __init__(self, blocks: Blocks, rows: IO[bytes]) -> None:
+    def __init__(self, blocks: BlockSource, rows: IO[bytes]) -> None:
         self._blocks = blocks
         self._first_sequences = array("Q")
         self._row_ends = array("Q", [0])
@@ -315,7 +315,7 @@ def write_log(blocks: Iterable[bytes], path: Path) -> int:
     """
     count = 0
     # Private, as it holds the whole ledger in plaintext. `Path.open` accepts no opener.
-    with open(path, "xb", opener=private) as file:
+    with open(path, "xb", opener=owner_only_opener) as file:
         for block in blocks:
             file.write(block)
             count += 1

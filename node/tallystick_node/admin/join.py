@@ -7,7 +7,7 @@ The file travels from an operator to the provider that runs the new node, back, 
 | `tallystick node invite` | operator | the genesis, the nodes' addresses and the new Raft id |
 | `tallystick node join` | provider | the proposal to invite the node, a self-signed certificate |
 | `tallystick node admit` | operator | the same certificate, signed by the ledger's CA |
-| the first start (`complete`) | provider | |
+| the first start (`complete_join`) | provider | |
 
 The second step generates the keys, and the private keys never leave the node. The proposal contains
 the public keys and proofs of possession. Operators confirm its fingerprint with the provider and
@@ -32,10 +32,10 @@ from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.proofs.signed_notes import to_base64
 from tallystick_ledger.records import Node, NodeDetails, NodeOperation, NodeRole, decode
 from tallystick_ledger.state_rows import NodeRow
-from tallystick_node.admin.key_backup import keep
+from tallystick_node.admin.key_backup import back_up_keys
 from tallystick_node.directory_sync import replace_file
 from tallystick_node.errors import JoiningError
-from tallystick_node.peers.certificates import is_good_certificate
+from tallystick_node.peers.certificates import is_valid_certificate
 from tallystick_node.peers.identity import (
     CA_CERTIFICATE_FILE,
     CERTIFICATE_FILE,
@@ -118,14 +118,14 @@ class JoinFile:
             is_one = content.pop("format") == FORMAT
             is_whole = content.pop("checksum") == _checksum({"format": FORMAT} | content)
             found = cls(
-                Genesis.decode(_bytes(content["genesis"])),
+                Genesis.decode(_decode_bytes(content["genesis"])),
                 int(content["raft_id"]),
                 int(content["until_ns"]),
-                _bytes(content["nodes"]),
+                _decode_bytes(content["nodes"]),
                 content["authorities"].encode("ascii"),
-                _bytes(content["order"]),
+                _decode_bytes(content["order"]),
                 content["certificate"].encode("ascii"),
-                _bytes(content.get("restorations", "")),
+                _decode_bytes(content.get("restorations", "")),
                 content.get("former_certificate", "").encode("ascii"),
             )
             Membership.from_rows(found.genesis, found.nodes)
@@ -184,7 +184,7 @@ class JoinFile:
         return hashlib.sha256(self.order).hexdigest()[:FINGERPRINT_DIGITS]
 
     @property
-    def nodes_with_newcomer(self) -> bytes:
+    def nodes_with_invitee(self) -> bytes:
         """The node table, plus an INVITED row for the joining node if it is not listed yet."""
         details = self.details
         if self.raft_id in Membership.from_rows(self.genesis, self.nodes).known:
@@ -193,13 +193,13 @@ class JoinFile:
         return self.nodes + row.encode()
 
 
-def confirms(typed: str, fingerprint: str) -> bool:
+def matches_fingerprint(typed: str, fingerprint: str) -> bool:
     """Returns whether `typed` is a prefix of the fingerprint with at least `FEWEST_DIGITS`."""
     digits = typed.strip().lower()
     return len(digits) >= FEWEST_DIGITS and fingerprint.startswith(digits)
 
 
-def complete(directory: Path) -> None:
+def complete_join(directory: Path) -> None:
     """Installs the certificate and node table from a join file, if one is present.
 
     Raises:
@@ -216,7 +216,7 @@ def complete(directory: Path) -> None:
     if not is_same or joining.details.keys.transport_identity != own:
         raise JoiningError(f"{path} belongs to a different node")
     authorities = (keys / CA_CERTIFICATE_FILE).read_bytes()
-    if not is_good_certificate(joining.certificate, own, authorities):
+    if not is_valid_certificate(joining.certificate, own, authorities):
         raise JoiningError(
             f"this node has not been admitted yet: send {path} to an operator, and replace it "
             "with the file that they return. If the CA was replaced after the invitation, also "
@@ -224,11 +224,11 @@ def complete(directory: Path) -> None:
         )
     if joining.restorations:
         replace_file(directory / RESTORED_FILE, joining.restorations)
-    replace_file(directory / NODES_FILE, joining.nodes_with_newcomer)
+    replace_file(directory / NODES_FILE, joining.nodes_with_invitee)
     replace_file(keys / CERTIFICATE_FILE, joining.certificate)
     path.unlink()
     try:
-        keep(directory)
+        back_up_keys(directory)
     except OSError as error:  # a system service may be restricted to its own directory
         _log.warning("the key backup lacks the node's certificate", why=str(error))
 
@@ -237,5 +237,5 @@ def _checksum(content: dict[str, object]) -> str:
     return hashlib.sha256(json.dumps(content, sort_keys=True).encode()).hexdigest()
 
 
-def _bytes(text: str) -> bytes:
+def _decode_bytes(text: str) -> bytes:
     return base64.b64decode(text, validate=True)

@@ -47,12 +47,12 @@ KEPT_FILES: Final = (
 )
 
 
-def keep_of(directory: Path) -> Path:
+def key_backup_path(directory: Path) -> Path:
     directory = directory.resolve()
     return directory.parent / KEEP_DIRECTORY / directory.name
 
 
-def keep(directory: Path, copy: Path | None = None) -> Path:
+def back_up_keys(directory: Path, copy: Path | None = None) -> Path:
     """Backs up a node's keys and configuration and returns the backup's path.
 
     `copy` defaults to the node's place in `keep/`.
@@ -60,25 +60,26 @@ def keep(directory: Path, copy: Path | None = None) -> Path:
     Raises:
         OSError: The backup cannot be written.
     """
-    copy = copy or keep_of(directory)
+    copy = copy or key_backup_path(directory)
     _copy(directory, copy, replace=True)
     return copy
 
 
-def try_keep(directory: Path) -> tuple[Path | None, str]:
+def try_back_up_keys(directory: Path) -> tuple[Path | None, str]:
     """Backs up a node's keys if `keep/` is writable, which it is not next to a container's volume.
 
     Returns:
         The backup's path, or None if it could not be written, and advice for the operator.
     """
     try:
-        copy = keep(directory)
+        copy = back_up_keys(directory)
     except OSError as error:
         return None, (
-            f"Warning: the key backup {keep_of(directory)} cannot be written: {error.strerror}. "
+            f"Warning: the key backup {key_backup_path(directory)} cannot be written: "
+            f"{error.strerror}. "
             f"Save the keys elsewhere: tallystick node save-keys {directory} BACKUP_DIRECTORY"
         )
-    return copy, advice(copy)
+    return copy, backup_advice(copy)
 
 
 def refresh_certificates(directory: Path) -> None:
@@ -89,21 +90,21 @@ def refresh_certificates(directory: Path) -> None:
     Raises:
         OSError: A file cannot be read or written.
     """
-    own, saved = directory / IDENTITY_DIRECTORY, keep_of(directory) / IDENTITY_DIRECTORY
+    own, saved = directory / IDENTITY_DIRECTORY, key_backup_path(directory) / IDENTITY_DIRECTORY
     key = saved / KEY_FILE
     if key.exists() and key.read_bytes() == (own / KEY_FILE).read_bytes():
         for name in (CA_CERTIFICATE_FILE, CERTIFICATE_FILE):
             replace_file(saved / name, (own / name).read_bytes(), is_private=True)
 
 
-def advice(copy: Path) -> str:
+def backup_advice(copy: Path) -> str:
     return (
         f"{copy} has a backup of the node's keys. Move it to another disk and keep it secret: you "
         "need it to recover the node if its disk is lost."
     )
 
 
-def put_back(copy: Path, directory: Path) -> None:
+def restore_missing_files(copy: Path, directory: Path) -> None:
     """Restores missing files from a key backup without overwriting existing files.
 
     Raises:
@@ -112,7 +113,7 @@ def put_back(copy: Path, directory: Path) -> None:
     _copy(copy, directory, replace=False)
 
 
-def replace_kept(source: Path, directory: Path) -> None:
+def overwrite_from_backup(source: Path, directory: Path) -> None:
     """Overwrites the node's keys and configuration with the files in `source`.
 
     Raises:

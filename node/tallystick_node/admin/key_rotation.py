@@ -2,7 +2,7 @@
 
 `tallystick node rekey` generates keys in `next/`, along with a join file for the operators
 (join.py). The operators sign the proposal that assigns the keys, and a certificate. The node checks
-every second whether the certificate has arrived, over the network (`take_certificate`) or in the
+every second whether the certificate has arrived, over the network (`save_certificate`) or in the
 returned file, and switches keys in either of two cases:
 
 1. The ledger has assigned the new keys, and a majority of the previous membership has signed the
@@ -11,9 +11,9 @@ returned file, and switches keys in either of two cases:
 2. A majority of its peers no longer recognize its old certificate, which means that the ledger
    assigned the new keys while the node was unreachable.
 
-The node then shuts down gracefully, replaces its files (`adopt`) and restarts. A crash leaves
-either the old keys or the new ones, never a mix: `next/TAKEN` is the commit marker, and `settle`
-resumes from it at every start.
+The node then shuts down gracefully, replaces its files (`activate_staged_keys`) and restarts. A
+crash leaves either the old keys or the new ones, never a mix: `next/TAKEN` is the commit marker,
+and `finish_rotation` resumes from it at every start.
 """
 
 import shutil
@@ -28,11 +28,11 @@ from tallystick_ledger.governance.membership import Membership
 from tallystick_ledger.records import NodeKeys
 from tallystick_ledger.state_rows import NodeRow
 from tallystick_node.admin.join import JOINING_FILE, JoinFile
-from tallystick_node.admin.key_backup import keep, replace_kept
-from tallystick_node.admin.previous_keys import put_aside
+from tallystick_node.admin.key_backup import back_up_keys, overwrite_from_backup
+from tallystick_node.admin.previous_keys import archive_current_keys
 from tallystick_node.directory_sync import replace_file, sync_directory
 from tallystick_node.errors import JoiningError
-from tallystick_node.peers.certificates import is_good_certificate
+from tallystick_node.peers.certificates import is_valid_certificate
 from tallystick_node.peers.identity import (
     CA_CERTIFICATE_FILE,
     CERTIFICATE_FILE,
@@ -48,7 +48,7 @@ _log = structlog.get_logger(__name__)
 
 
 @dataclass(frozen=True, slots=True)
-class Known:
+class MembershipView:
     """A running node's view of the membership, used to decide when to switch keys.
 
     Attributes:
@@ -66,7 +66,7 @@ class Known:
     is_refused: bool
 
 
-def new_table(directory: Path, known: Known) -> bytes:
+def rotated_node_table(directory: Path, known: MembershipView) -> bytes:
     """Returns the node table to use after switching to the staged keys, or b"" if it is too early
     to switch.
     """
@@ -74,7 +74,7 @@ def new_table(directory: Path, known: Known) -> bytes:
     if not path.exists():
         return b""
     authorities = (directory / IDENTITY_DIRECTORY / CA_CERTIFICATE_FILE).read_bytes()
-    keys = _granted(path.read_bytes(), path.parent, authorities)
+    keys = _certified_staged_keys(path.read_bytes(), path.parent, authorities)
     rows = [NodeRow.decode(row) for row in NodeRow.split(known.membership.table)]
     if keys is None:
         return b""
@@ -87,7 +87,7 @@ def new_table(directory: Path, known: Known) -> bytes:
     return b"".join((changed if row is own else row).encode() for row in rows)
 
 
-def take_certificate(directory: Path, certificate: bytes, authorities: bytes) -> bool:
+def save_certificate(directory: Path, certificate: bytes, authorities: bytes) -> bool:
     """Saves a CA-signed certificate for the staged keys. Returns False for any other certificate.
 
     Raises:
@@ -99,15 +99,15 @@ def take_certificate(directory: Path, certificate: bytes, authorities: bytes) ->
         key = joining.details.keys.transport_identity
     except (FileNotFoundError, JoiningError):
         return False
-    if not is_good_certificate(certificate, key, authorities):
+    if not is_valid_certificate(certificate, key, authorities):
         return False
-    if not is_good_certificate(joining.certificate, key, authorities):
+    if not is_valid_certificate(joining.certificate, key, authorities):
         replace_file(path, replace(joining, certificate=certificate).text.encode())
     return True
 
 
-def adopt(directory: Path, table: bytes) -> None:
-    """Switches a stopped node to its staged keys and the table from `new_table`.
+def activate_staged_keys(directory: Path, table: bytes) -> None:
+    """Switches a stopped node to its staged keys and the table from `rotated_node_table`.
 
     Raises:
         OSError: A file cannot be written.
@@ -118,12 +118,12 @@ def adopt(directory: Path, table: bytes) -> None:
     authorities = Path(IDENTITY_DIRECTORY, CA_CERTIFICATE_FILE)  # they may have changed meanwhile
     replace_file(taken / authorities, (directory / authorities).read_bytes())
     replace_file(taken / NODES_FILE, table)
-    put_aside(directory)
+    archive_current_keys(directory)
     replace_file(taken / _TAKEN_FILE, b"")
-    settle(directory)
+    finish_rotation(directory)
 
 
-def settle(directory: Path) -> None:
+def finish_rotation(directory: Path) -> None:
     """Completes a committed key switch, including one interrupted by a crash.
 
     Raises:
@@ -132,19 +132,19 @@ def settle(directory: Path) -> None:
     taken = directory / NEXT_DIRECTORY
     if not (taken / _TAKEN_FILE).exists():
         return
-    replace_kept(taken, directory)
+    overwrite_from_backup(taken, directory)
     (taken / _TAKEN_FILE).unlink()  # first, so a partly deleted directory is never adopted
     sync_directory(taken)
     shutil.rmtree(taken)
     _log.warning("the node has new keys")
     try:
-        keep(directory)
+        back_up_keys(directory)
     except OSError as error:  # a system service may be restricted to its own directory
         _log.warning("the key backup still has the old keys", why=str(error))
 
 
 @lru_cache(maxsize=4)
-def _granted(content: bytes, directory: Path, authorities: bytes) -> NodeKeys | None:
+def _certified_staged_keys(content: bytes, directory: Path, authorities: bytes) -> NodeKeys | None:
     """Returns the staged keys once an operator has certified them, otherwise None.
 
     The result is cached, so an invalid join file is logged only once.
@@ -158,4 +158,4 @@ def _granted(content: bytes, directory: Path, authorities: bytes) -> NodeKeys | 
     except JoiningError as error:
         _log.warning("ignoring the file with new keys", why=str(error))
         return None
-    return keys if is_good_certificate(joining.certificate, own, authorities) else None
+    return keys if is_valid_certificate(joining.certificate, own, authorities) else None

@@ -3,12 +3,13 @@
 The keys survive in the key backup (key_backup.py). The log, the vote and all other persistent Raft
 state are lost.
 
-1. `begin` restores the keys into a new directory and generates a new incarnation.
-2. `find_nodes` discovers the current membership. `draw_up` queries every peer and drafts the
+1. `begin_recovery` restores the keys into a new directory and generates a new incarnation.
+2. `find_nodes` discovers the current membership. `draft_statement` queries every peer and drafts
+the
    recovery statement for the operators to sign.
-3. `announce` sends the signed statement to every peer. From then on, peers accept the new
+3. `announce_recovery` sends the signed statement to every peer. From then on, peers accept the new
    incarnation and reject the old one (peers/node_recovery.py).
-4. `finish` creates the store, in the highest term that any peer has reached.
+4. `finish_recovery` creates the store, in the highest term that any peer has reached.
 
 The node then starts and catches up like any follower. It neither votes nor campaigns until every
 peer has reported its last log position and the node's own log has caught up with those positions
@@ -17,7 +18,7 @@ peer has reported its last log position and the node's own log has caught up wit
 **Every** peer must therefore respond. An entry committed with the lost node's acknowledgement is on
 at least one of them, provided that a majority survived throughout. If two of three nodes are lost,
 it may be gone. Each step can be repeated, also after a crash: the directory cannot start as a node
-until `finish` completes.
+until `finish_recovery` completes.
 """
 
 import asyncio
@@ -42,11 +43,11 @@ from tallystick_ledger.governance.node_recovery import (
     fingerprint,
 )
 from tallystick_ledger.ids import LedgerId, TimestampNs
-from tallystick_node.admin.key_backup import put_back
-from tallystick_node.consensus.stale_replica import note_copy
+from tallystick_node.admin.key_backup import restore_missing_files
+from tallystick_node.consensus.stale_replica import mark_copy
 from tallystick_node.directory_sync import replace_file, sync_directory
 from tallystick_node.errors import AlreadyInitialisedError, ConfigError, RecoveryRefusedError
-from tallystick_node.peers.grpc_streams import channel_to
+from tallystick_node.peers.grpc_streams import open_peer_channel
 from tallystick_node.peers.identity import (
     DATABASE_DIRECTORY,
     INCARNATION_BYTES,
@@ -55,12 +56,12 @@ from tallystick_node.peers.identity import (
     RESTORED_FILE,
     NodeIdentity,
 )
-from tallystick_node.peers.node_recovery import BACK_UP, Standing
+from tallystick_node.peers.node_recovery import BACK_UP, RecoveryResponse
 from tallystick_node.peers.wire import RECOVER, SERVICE
 from tallystick_node.storage import Store
 from tallystick_node.storage.database import Database
 
-# Holds the new incarnation until `finish` completes.
+# Holds the new incarnation until `finish_recovery` completes.
 NEW_INCARNATION_FILE: Final = f"{INCARNATION_FILE}.new"
 ANSWER_TIMEOUT_S: Final = 15.0
 
@@ -78,7 +79,7 @@ class PeerUnreachableError(Exception):
     """A peer did not respond to a recovery request."""
 
 
-def begin(directory: Path, copy: Path, raft_id: int) -> NodeIdentity:
+def begin_recovery(directory: Path, copy: Path, raft_id: int) -> NodeIdentity:
     """Restores the node's keys from a backup and creates a pending new incarnation.
 
     `directory` may exist. `copy` is the key backup created by `keep`.
@@ -98,7 +99,7 @@ def begin(directory: Path, copy: Path, raft_id: int) -> NodeIdentity:
                 "may still have its log and its vote"
             )
     directory.mkdir(mode=0o700, parents=True, exist_ok=True)
-    put_back(copy, directory)
+    restore_missing_files(copy, directory)
     if not is_begun:
         replace_file(pending, secrets.token_hex(INCARNATION_BYTES).encode() + b"\n")
     incarnation = bytes.fromhex(pending.read_text())
@@ -122,14 +123,14 @@ async def find_nodes(
         newest = membership
         for answer in answers:
             with suppress(struct.error, ValueError, LedgerError, ConfigError):
-                if isinstance(answer, bytes) and (table := Standing.decode(answer).nodes):
+                if isinstance(answer, bytes) and (table := RecoveryResponse.decode(answer).nodes):
                     newest = max(newest, read(table), key=lambda each: each.revision)
         if newest is membership:
             return membership
         membership = newest
 
 
-async def draw_up(
+async def draft_statement(
     identity: NodeIdentity,
     others: Collection[int],
     ask: Ask,
@@ -145,7 +146,7 @@ async def draw_up(
     Raises:
         RecoveryRefusedError: A peer rejected the request or did not respond.
     """
-    standings = await _ask_all(others, b"", ask)
+    standings = await _query_peers(others, b"", ask)
     incarnations = {raft_id: each.incarnation for raft_id, each in standings.items()}
     incarnations |= dict.fromkeys(lost, LOST)
     incarnations[identity.raft_id] = fingerprint(identity.incarnation)
@@ -171,27 +172,29 @@ async def draw_up(
     return drawn_up, quorum
 
 
-async def announce(signed: SignedRecovery, others: Collection[int], ask: Ask) -> Standing:
+async def announce_recovery(
+    signed: SignedRecovery, others: Collection[int], ask: Ask
+) -> RecoveryResponse:
     """Sends the signed recovery to all peers and returns the highest-term response.
 
     Raises:
         RecoveryRefusedError: A peer rejected the recovery or did not respond.
     """
-    standings = await _ask_all(others, signed.encode(), ask)
+    standings = await _query_peers(others, signed.encode(), ask)
     return max(standings.values(), key=lambda each: each.term)
 
 
-def finish(
+def finish_recovery(
     directory: Path,
     identity: NodeIdentity,
     signed: SignedRecovery,
-    standing: Standing,
+    standing: RecoveryResponse,
     *,
     database: type[Database] = Database,
 ) -> None:
     """Creates the recovered node's empty store and activates its new incarnation.
 
-    `standing` is the response that `announce` returned. Afterwards the node can start.
+    `standing` is the response that `announce_recovery` returned. Afterwards the node can start.
 
     Raises:
         OSError: The store cannot be written.
@@ -205,16 +208,18 @@ def finish(
         replace_file(directory / NODES_FILE, standing.nodes)
     if standing.restorations:
         replace_file(directory / RESTORED_FILE, standing.restorations.encode())
-    note_copy(directory)
+    mark_copy(directory)
     (directory / NEW_INCARNATION_FILE).rename(directory / INCARNATION_FILE)
     sync_directory(directory)
 
 
-async def _ask_all(others: Collection[int], request: bytes, ask: Ask) -> dict[int, Standing]:
+async def _query_peers(
+    others: Collection[int], request: bytes, ask: Ask
+) -> dict[int, RecoveryResponse]:
     if not others:
         raise RecoveryRefusedError(f"the ledger has no other node to recover from: {BACK_UP}")
     answers = await asyncio.gather(*(ask(each, request) for each in others), return_exceptions=True)
-    found: dict[int, Standing] = {}
+    found: dict[int, RecoveryResponse] = {}
     silent: list[str] = []
     for raft_id, answer in zip(others, answers, strict=True):
         if isinstance(answer, PeerUnreachableError):
@@ -223,7 +228,7 @@ async def _ask_all(others: Collection[int], request: bytes, ask: Ask) -> dict[in
             raise answer
         else:
             try:
-                found[raft_id] = Standing.decode(answer)
+                found[raft_id] = RecoveryResponse.decode(answer)
             except (struct.error, UnicodeDecodeError) as error:
                 raise RecoveryRefusedError(f"node {raft_id} sent a malformed response") from error
     if silent:
@@ -241,7 +246,7 @@ async def _ask_all(others: Collection[int], request: bytes, ask: Ask) -> dict[in
     return found
 
 
-async def ask_by_tls(
+async def request_over_tls(
     identity: NodeIdentity,
     others: Mapping[int, Member],
     peer: int,
@@ -255,14 +260,14 @@ async def ask_by_tls(
     reasons = []
     for address in addresses_of(others[peer]):
         try:
-            return await _ask_at(identity, peer, address, request)
+            return await _send_request(identity, peer, address, request)
         except PeerUnreachableError as error:
             reasons.append(f"{address}: {error}")
     raise PeerUnreachableError("; ".join(reasons) or "its address is unknown")
 
 
-async def _ask_at(identity: NodeIdentity, peer: int, address: str, request: bytes) -> bytes:
-    async with channel_to(identity, peer, address) as channel:
+async def _send_request(identity: NodeIdentity, peer: int, address: str, request: bytes) -> bytes:
+    async with open_peer_channel(identity, peer, address) as channel:
         call: aio.UnaryUnaryMultiCallable[bytes, bytes]
         call = channel.unary_unary(f"/{SERVICE}/{RECOVER}")
         try:

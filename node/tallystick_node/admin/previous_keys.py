@@ -22,7 +22,7 @@ FORMER_FILE: Final = f"{IDENTITY_DIRECTORY}/former.seeds"
 """The file with the previous ledger and cosigner key seeds, one pair per rotation."""
 
 
-def put_aside(directory: Path) -> None:
+def archive_current_keys(directory: Path) -> None:
     """Appends the node's current signing seeds to the previous-keys file.
 
     Raises:
@@ -33,7 +33,7 @@ def put_aside(directory: Path) -> None:
     replace_file(path, _read(path) + seeds, is_private=True)
 
 
-def as_before(
+def load_previous_keys(
     directory: Path, membership: Membership
 ) -> list[tuple[Member, SigningKey, SigningKey]]:
     """Returns this node's previous key pairs that appear in `membership`, each with its member
@@ -52,7 +52,7 @@ def as_before(
     ]
 
 
-def forget(directory: Path, proved: Membership) -> None:
+def delete_previous_keys(directory: Path, proved: Membership) -> None:
     """Deletes the node's previous keys once a membership with a signed proof lists its current
     key.
     """

@@ -24,7 +24,7 @@ from tallystick_ledger.governance.members_file import MembersFile, file_name
 from tallystick_node.config import NodeConfig
 from tallystick_node.errors import DamagedLogError
 from tallystick_node.limits import MAX_FRAME_BYTES, SEGMENT_BYTES
-from tallystick_node.peers.grpc_streams import channel_to
+from tallystick_node.peers.grpc_streams import open_peer_channel
 from tallystick_node.peers.identity import DATABASE_DIRECTORY, NodeIdentity
 from tallystick_node.peers.wire import ENTRY, SERVICE, Hello
 from tallystick_node.storage import Store
@@ -41,7 +41,7 @@ class NoAnswerError(Exception):
 
 
 @dataclass(frozen=True, slots=True)
-class Repaired:
+class RepairResult:
     """The result of a successful log repair. `entries` is the number of log entries, all now
     intact.
 
@@ -55,7 +55,7 @@ class Repaired:
 
 async def repair(
     config: NodeConfig, identity: NodeIdentity, on_checked: Callable[[int, int], None]
-) -> Repaired:
+) -> RepairResult:
     """Checks a stopped node's log and replaces corrupt entries with peers' copies.
 
     It can safely be interrupted and run again. `on_checked` is called periodically with (entries
@@ -71,9 +71,9 @@ async def repair(
         Store.open, config.directory / DATABASE_DIRECTORY, identity, for_repair=True
     )
     try:
-        async with Peers(others, identity) as peers:
-            put_back = await repair_entries(store, list(others), peers.ask, on_checked)
-        return Repaired(config.raft_id, store.last_index, put_back)
+        async with PeerChannels(others, identity) as peers:
+            put_back = await repair_entries(store, list(others), peers.fetch_entry, on_checked)
+        return RepairResult(config.raft_id, store.last_index, put_back)
     finally:
         await asyncio.to_thread(store.close)
 
@@ -110,7 +110,7 @@ async def repair_entries(
     """
 
     async def write(payloads: Mapping[int, bytes]) -> bool:
-        return await asyncio.to_thread(store.put_back, payloads)
+        return await asyncio.to_thread(store.restore_payloads, payloads)
 
     put_back: dict[int, int] = {}
     checked, last = 0, store.last_index
@@ -119,15 +119,15 @@ async def repair_entries(
             whole = await asyncio.to_thread(store.entries, checked + 1, last + 1)
             checked = whole[-1].index
         except DamagedLogError as error:
-            lost = await asyncio.to_thread(store.lost_with, error.index)
-            put_back |= dict.fromkeys(lost, await put_back_from(peers, lost, ask, write))
+            lost = await asyncio.to_thread(store.indexes_to_repair, error.index)
+            put_back |= dict.fromkeys(lost, await restore_from_peers(peers, lost, ask, write))
             # Entries are read in order, so all earlier ones have been checked.
             checked = error.index
         on_checked(checked, last)
     return put_back
 
 
-async def put_back_from(
+async def restore_from_peers(
     peers: Sequence[int],
     lost: Sequence[int],
     ask: Ask,
@@ -168,13 +168,13 @@ async def _fetch(peer: int, indexes: Sequence[int], ask: Ask) -> dict[int, bytes
     return payloads
 
 
-class Peers:
+class PeerChannels:
     """Lazily opened gRPC channels for fetching log entries from peers."""
 
     def __init__(self, others: dict[int, list[str]], identity: NodeIdentity) -> None:
         self._others = others
         self._identity = identity
-        self._hello = Hello(identity.lineage, identity.raft_id, identity.incarnation)
+        self._hello = Hello(identity.restore_epoch, identity.raft_id, identity.incarnation)
         self._channels: dict[tuple[int, str], aio.Channel] = {}
 
     async def __aenter__(self) -> Self:
@@ -184,11 +184,11 @@ class Peers:
         for channel in self._channels.values():
             await channel.close()
 
-    async def ask(self, peer: int, index: int) -> bytes:
+    async def fetch_entry(self, peer: int, index: int) -> bytes:
         reasons = []
         for address in self._others[peer]:
             try:
-                payload = await self._ask_at(peer, address, index)
+                payload = await self._fetch_from_address(peer, address, index)
             except NoAnswerError as error:
                 reasons.append(f"{error} ({address})")
             else:
@@ -196,9 +196,9 @@ class Peers:
                 return payload
         raise NoAnswerError(", ".join(reasons) or "no address is known")
 
-    async def _ask_at(self, peer: int, address: str, index: int) -> bytes:
+    async def _fetch_from_address(self, peer: int, address: str, index: int) -> bytes:
         if (peer, address) not in self._channels:
-            self._channels[peer, address] = channel_to(self._identity, peer, address)
+            self._channels[peer, address] = open_peer_channel(self._identity, peer, address)
         call: aio.UnaryUnaryMultiCallable[bytes, bytes] = self._channels[peer, address].unary_unary(
             f"/{SERVICE}/{ENTRY}"
         )

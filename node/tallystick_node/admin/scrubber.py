@@ -20,12 +20,12 @@ from typing import TypeVar
 import structlog
 from prometheus_client import Counter
 
-from tallystick_node.admin.repair import Peers, peer_addresses, put_back_from
+from tallystick_node.admin.repair import PeerChannels, peer_addresses, restore_from_peers
 from tallystick_node.config import NodeConfig
 from tallystick_node.consensus.actions import Alarm, AlarmKind
 from tallystick_node.consensus.block_continuity import newest_rules
 from tallystick_node.errors import DamagedLogError, DamagedSegmentError, NodeError
-from tallystick_node.fatal_errors import fatal_if_died
+from tallystick_node.fatal_errors import exit_if_task_failed
 from tallystick_node.limits import REPAIR_FIRST_RETRY_S, REPAIR_LONGEST_RETRY_S, REPAIR_WAIT_S
 from tallystick_node.metrics import NodeMetrics
 from tallystick_node.peers.identity import NodeIdentity
@@ -47,7 +47,7 @@ class Scrubber:
         self._scrubbed = counter("scrubbed_bytes", "Bytes of log that the scrubber has verified")
         self._passes = counter("scrub_passes", "Number of completed scrubs of all segments")
         self._repaired = counter("segments_repaired", "Number of segments repaired from peers")
-        metrics.watch(
+        metrics.register_gauge(
             "damaged_segments",
             "Number of damaged segments that are not repaired yet",
             lambda: len(self._segments.damage.pending()),
@@ -88,7 +88,7 @@ class Scrubber:
         await asyncio.to_thread(self._thread.shutdown)
 
     def _add(self, task: asyncio.Task[None]) -> None:
-        task.add_done_callback(fatal_if_died)
+        task.add_done_callback(exit_if_task_failed)
         self._tasks.append(task)
 
     async def _run(self, work: Callable[[], _T]) -> _T:
@@ -133,14 +133,14 @@ class Scrubber:
             return await self._run(partial(self._segments.repair, first, payloads))
 
         try:
-            lost = await self._run(partial(self._segments.lost_with, first))
+            lost = await self._run(partial(self._segments.indexes_to_repair, first))
             if not lost:  # the read error was transient, or an operator has replaced the file
                 return True
             _log.warning("a segment is damaged", first_index=first, entries=len(lost))
             others = await self._run(partial(peer_addresses, self._config, self._identity))
-            async with Peers(others, self._identity) as peers:
-                peer = await put_back_from(list(others), lost, peers.ask, put_back)
-            if await self._run(partial(self._segments.lost_with, first)):
+            async with PeerChannels(others, self._identity) as peers:
+                peer = await restore_from_peers(list(others), lost, peers.fetch_entry, put_back)
+            if await self._run(partial(self._segments.indexes_to_repair, first)):
                 raise DamagedLogError(f"the segment from entry {first} is corrupt after its repair")
         except (NodeError, OSError) as error:
             self._raise_alarm(error)

@@ -58,12 +58,12 @@ class AppliedBlock:
         """Yields each envelope's first sequence number, record count and byte offset."""
         offset, first = BLOCK_HEADER_BYTES, self.header.first_sequence
         for _ in range(self.header.envelope_count):
-            count = _u32(self.content, offset + 12)
+            count = _read_u32(self.content, offset + 12)
             yield first, count, offset
             offset += ENVELOPE_PREFIX_BYTES + RECORD_BYTES * count
             first += count
 
-    def results_of(self, first_sequence: int, count: int = 1) -> bytes:
+    def record_results(self, first_sequence: int, count: int = 1) -> bytes:
         """Returns the 16-byte results of `count` records starting at `first_sequence`."""
         return self.applied.results_of(first_sequence - self.header.first_sequence, count)
 
@@ -84,7 +84,7 @@ class AppliedLog(Protocol):
         """Returns the encoded results of the block at `index`, if any are stored."""
 
 
-def index_of(log: AppliedLog, sequence: int) -> int:
+def find_block_index(log: AppliedLog, sequence: int) -> int:
     """Returns the log index of the block with an applied record, or raises DamagedLogError."""
     index = log.index_of_sequence(sequence)
     if index is None:
@@ -100,5 +100,5 @@ def read_block(log: AppliedLog, index: int) -> AppliedBlock:
     return AppliedBlock(payload, log.applied_rows(index))
 
 
-def _u32(data: bytes, offset: int) -> int:
+def _read_u32(data: bytes, offset: int) -> int:
     return int.from_bytes(data[offset : offset + 4], "little")

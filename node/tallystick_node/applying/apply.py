@@ -33,10 +33,10 @@ from tallystick_core import Applied, Kernel, block_header, is_light
 
 from tallystick_node.applying import superseded_cards
 from tallystick_node.applying.applied_rows import encode_applied
-from tallystick_node.applying.cited_payments import citations_of
-from tallystick_node.applying.history_index import History
-from tallystick_node.applying.membership_changes import steps_of
-from tallystick_node.applying.segment_writer import Sealer
+from tallystick_node.applying.cited_payments import load_citations
+from tallystick_node.applying.history_index import HistoryIndex
+from tallystick_node.applying.membership_changes import changes_in_block
+from tallystick_node.applying.segment_writer import SegmentArchiver
 from tallystick_node.applying.snapshot_writer import SnapshotWriter
 from tallystick_node.consensus.replica import CommittedEntry
 from tallystick_node.environment import Environment
@@ -66,9 +66,9 @@ def apply_entry(
     if not payload:
         return None
     try:
-        citations = citations_of(store, payload)
+        citations = load_citations(store, payload)
     except DamagedSegmentError:  # blocks with citations are never applied on the event loop
-        citations = store.segments.after_repairs(lambda: citations_of(store, payload))
+        citations = store.segments.retry_after_repair(lambda: load_citations(store, payload))
     applied = kernel.apply(payload, threads, citations)
     store.update_operators(kernel.operators())
     superseded_cards.save_of_block(kernel, store, payload, applied.timestamp_ns)
@@ -81,7 +81,9 @@ def apply_entry(
         ids=applied.ids,
         names=applied.names,
         leaves=Leaves(applied.first_leaf, applied.leaf_hashes, applied.subtrees),
-        steps=tuple(steps_of(index, payload, rows, applied)) if applied.has_new_nodes else (),
+        steps=tuple(changes_in_block(index, payload, rows, applied))
+        if applied.has_new_nodes
+        else (),
     )
     return applied
 
@@ -104,14 +106,14 @@ class Applier:
         on_new_nodes: Called on the event loop with the node table when a block changes it, before
             `on_applied`.
         is_awaited: Returns whether a request is waiting for committed entries. A request that
-            starts waiting calls `hurry`.
+            starts waiting calls `flush_batch`.
         is_next: Returns whether no message or write should go first, because the node is the leader
             and its whole log is committed.
     """
 
     kernel: Kernel
     store: Store
-    history: History
+    history: HistoryIndex
     applied_index: int
     on_applied: OnApplied
     metrics: WritePathMetrics
@@ -124,7 +126,7 @@ class Applier:
     is_next: Callable[[], bool] = lambda: False
 
     def __post_init__(self) -> None:
-        self._sealer = Sealer(self.store, self.applied_index, self.machine)
+        self._sealer = SegmentArchiver(self.store, self.applied_index, self.machine)
         self._saver = SnapshotWriter(
             self.kernel, self.store, self.history, self.checkpoint_every_bytes, self.machine
         )
@@ -142,11 +144,11 @@ class Applier:
             self._gathered_bytes += len(entry.payload)
         is_little = len(self._gathered) < GATHERED_BLOCKS and self._gathered_bytes < GATHERED_BYTES
         if not (is_little and self.machine.has_fast_paths) or self.is_awaited():
-            self.hurry()
+            self.flush_batch()
         elif self._timer is None:
-            self._timer = self._loop.call_later(GATHER_S, self.hurry)
+            self._timer = self._loop.call_later(GATHER_S, self.flush_batch)
 
-    def hurry(self) -> None:
+    def flush_batch(self) -> None:
         """Submits the batched entries to be applied without further delay."""
         if self._timer is not None:
             self._timer.cancel()
@@ -180,7 +182,7 @@ class Applier:
 
     async def stop(self) -> None:
         """Applies all queued entries, then stops writing snapshots and segment files."""
-        self.hurry()
+        self.flush_batch()
         await asyncio.sleep(0)  # small entries are queued in the next loop iteration
         await self._worker.stop()
         await self._saver.stop(self.applied_index)
@@ -202,9 +204,9 @@ class Applier:
             if applied.vouchers_verified:
                 self.metrics.vouchers_verified.inc(applied.vouchers_verified)
             if applied.has_new_nodes:  # read now, as the next block may change the table
-                self._worker.tell(self.on_new_nodes, self.kernel.nodes())
-        self._worker.tell(self.on_applied, index, term, applied)
+                self._worker.post_callback(self.on_new_nodes, self.kernel.nodes())
+        self._worker.post_callback(self.on_applied, index, term, applied)
         if applied is not None:
-            self.history.applied(applied.first_sequence + applied.record_count)
-        self._saver.applied(index, len(payload))
-        self._sealer.applied(index, len(payload))
+            self.history.on_applied(applied.first_sequence + applied.record_count)
+        self._saver.on_applied(index, len(payload))
+        self._sealer.on_applied(index, len(payload))

@@ -17,12 +17,12 @@ from tallystick_core import cited_sequences, cut_records
 
 from tallystick_ledger.cited_payments import posting_of
 from tallystick_ledger.ids import SequenceNumber, TimestampNs
-from tallystick_node.applying.applied_rows import AppliedLog, index_of, read_block
+from tallystick_node.applying.applied_rows import AppliedLog, find_block_index, read_block
 
 _CUT: Final = struct.Struct("<IIQ16s32s128s")  # the output layout of the core's cut_records
 
 
-def citations_of(log: AppliedLog, block: bytes) -> bytes:
+def load_citations(log: AppliedLog, block: bytes) -> bytes:
     """Returns the earlier payments that a block's records refer to, encoded in 208 bytes each.
 
     Raises:
@@ -34,14 +34,14 @@ def citations_of(log: AppliedLog, block: bytes) -> bytes:
     numbers = memoryview(packed).cast("Q")
     by_block: dict[int, list[int]] = {}
     for number in numbers:
-        by_block.setdefault(index_of(log, number), []).append(number)
+        by_block.setdefault(find_block_index(log, number), []).append(number)
     found: dict[int, bytes] = {}
     for index, group in by_block.items():  # read each block once, whatever the citation order
-        found |= zip(group, _of_one_block(log, index, group), strict=True)
+        found |= zip(group, _read_cited_in_block(log, index, group), strict=True)
     return b"".join(found[number] for number in numbers)
 
 
-def _of_one_block(log: AppliedLog, index: int, numbers: list[int]) -> list[bytes]:
+def _read_cited_in_block(log: AppliedLog, index: int, numbers: list[int]) -> list[bytes]:
     block = read_block(log, index)
     cuts = _CUT.iter_unpack(cut_records(block.content, struct.pack(f"<{len(numbers)}Q", *numbers)))
     return [
@@ -49,7 +49,7 @@ def _of_one_block(log: AppliedLog, index: int, numbers: list[int]) -> list[bytes
             SequenceNumber(number),
             TimestampNs(block.timestamp_ns(number)),
             record,
-            block.results_of(number),
+            block.record_results(number),
             block.applied.effects_of_record(envelope, place),
         ).encode()
         for number, (envelope, place, _, _, _, record) in zip(numbers, cuts, strict=True)

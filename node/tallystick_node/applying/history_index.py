@@ -46,13 +46,13 @@ from tallystick_node.limits import (
     WRITE_TURNS,
 )
 from tallystick_node.storage import Store
-from tallystick_node.storage.disk_space import Fill
-from tallystick_node.storage.history import Catalogue, Page, Run, search_run
+from tallystick_node.storage.disk_space import UsageLevel
+from tallystick_node.storage.history import Page, RunCatalog, SortedRun, search_run
 
 _FIRST_SEQUENCE: Final = 1  # format.md section 8
 
 
-def usable_catalogue(store: Store, chunk_records: int = HISTORY_CHUNK_RECORDS) -> Catalogue | None:
+def usable_catalogue(store: Store, chunk_records: int = HISTORY_CHUNK_RECORDS) -> RunCatalog | None:
     """Returns the history index's catalogue (its list of sorted runs), or None if it is missing or
     was built with a different chunk size.
     """
@@ -61,14 +61,14 @@ def usable_catalogue(store: Store, chunk_records: int = HISTORY_CHUNK_RECORDS) -
     return catalogue if is_usable else None
 
 
-def covered_until(store: Store, chunk_records: int = HISTORY_CHUNK_RECORDS) -> int:
+def first_unindexed_sequence(store: Store, chunk_records: int = HISTORY_CHUNK_RECORDS) -> int:
     """Returns the first sequence number that the on-disk history index lacks."""
     catalogue = usable_catalogue(store, chunk_records)
     return _FIRST_SEQUENCE if catalogue is None else catalogue.end(_FIRST_SEQUENCE)
 
 
-class History:
-    """A node's history index. Only the applying thread may call `applied` and `flush`."""
+class HistoryIndex:
+    """A node's history index. Only the applying thread may call `on_applied` and `flush`."""
 
     def __init__(
         self,
@@ -81,7 +81,8 @@ class History:
         """Opens the history index, and resets it if its stored list of runs is unusable or was
         built with a different chunk size.
 
-        `kernel` must be the genesis state, or one that the on-disk index covers (`covered_until`).
+        `kernel` must be the genesis state, or one that the on-disk index covers
+        (`first_unindexed_sequence`).
 
         Raises:
             HistoryGapError: The kernel has applied records that the index lacks.
@@ -89,11 +90,11 @@ class History:
         catalogue = usable_catalogue(store, chunk_records)
         if catalogue is None:
             store.reset_history()
-            catalogue = Catalogue(chunk_records)
+            catalogue = RunCatalog(chunk_records)
         self._store = store
         self._catalogue = catalogue
         end = catalogue.end(_FIRST_SEQUENCE)
-        store.clear_history_behind(end)
+        store.delete_orphan_runs(end)
         self._chunk_records = chunk_records
         self._chunk_first = catalogue.chunk_first(_FIRST_SEQUENCE)
         self._gathering = KernelHistory(
@@ -110,7 +111,7 @@ class History:
         self._rest_records = chunk_records * store.turn // WRITE_TURNS
         self._merging: Iterator[None] | None = None
         self._worker = machine.worker(
-            "history", limit=HISTORY_CHUNKS_WAITING, idle=self._merge_a_page
+            "history", limit=HISTORY_CHUNKS_WAITING, idle=self._merge_next_page
         )
         self.stop = self._worker.stop  # unfinished merges resume at the next start
 
@@ -118,10 +119,10 @@ class History:
 
     @property
     def is_behind(self) -> bool:
-        """Whether index data is waiting to be written to disk, so that `applied` may block."""
+        """Whether index data is waiting to be written to disk, so that `on_applied` may block."""
         return len(self._waiting) > (self._resting is not None)
 
-    def applied(self, next_sequence: int) -> None:
+    def on_applied(self, next_sequence: int) -> None:
         """Records how far the log is applied, and queues the in-memory chunk of the index for
         writing once it is full.
 
@@ -130,20 +131,20 @@ class History:
         """
         # Tracked here because querying the kernel would release the GIL on every block.
         if next_sequence - self._chunk_first >= self._chunk_records:
-            self._take()
+            self._collect_entries()
         if self._resting and next_sequence - self._chunk_first >= self._rest_records:
-            self._hand_over()
+            self._queue_write()
 
     def flush(self, then: Callable[[], None]) -> None:
         """Queues an unsynced write of all in-memory index entries. The worker thread calls `then`
         after the write.
         """
-        self._take()
-        self._hand_over()
+        self._collect_entries()
+        self._queue_write()
         self._worker.put(then)
 
-    def _take(self) -> None:
-        self._hand_over()
+    def _collect_entries(self) -> None:
+        self._queue_write()
         with self._lock:
             chunk = self._gathering.take()
             if chunk is None:
@@ -153,20 +154,20 @@ class History:
             self._chunk_first = chunk.end_sequence
         self._resting = chunk
 
-    def _hand_over(self) -> None:
+    def _queue_write(self) -> None:
         if self._resting is not None:
             self._worker.put(self._write, self._resting)
             self._resting = None
 
     # -- worker thread ---------------------------------------------------------------------------
 
-    def _merge_a_page(self) -> bool:
+    def _merge_next_page(self) -> bool:
         """Writes the next page of a merge of index runs. Returns False if no merge is due or the
         disk is full.
         """
         self._merging = self._merging or self._next_merge()
         # A merge rewrites its input, so it pauses while the disk is full.
-        if self._merging is None or self._store.room.fill >= Fill.FULL:
+        if self._merging is None or self._store.room.fill >= UsageLevel.FULL:
             return False
         with self._store.checking_history_pages():
             if next(self._merging, True):
@@ -176,7 +177,9 @@ class History:
     def _write(self, chunk: HistoryChunk) -> None:
         runs = self._catalogue.runs
         is_part = not chunk.is_complete or bool(runs and not runs[-1].is_complete)
-        run = Run(int(not is_part), chunk.first_sequence, chunk.end_sequence, chunk.is_complete)
+        run = SortedRun(
+            int(not is_part), chunk.first_sequence, chunk.end_sequence, chunk.is_complete
+        )
         self._store.write_pages(run, self._gathering.pack(chunk))
         catalogue = replace(self._catalogue, runs=(*runs, run))
         with self._lock:
@@ -197,9 +200,9 @@ class History:
                 return self._merge(peers[:HISTORY_FANOUT], level + 1)
         return None
 
-    def _merge(self, inputs: list[Run], level: int) -> Iterator[None]:
+    def _merge(self, inputs: list[SortedRun], level: int) -> Iterator[None]:
         """Merges adjacent runs into one run at `level`, yielding after each page."""
-        target = Run(level, inputs[0].first, inputs[-1].end, is_complete=True)
+        target = SortedRun(level, inputs[0].first, inputs[-1].end, is_complete=True)
         self._store.clear_run(target)
         merge = HistoryMerge(target.first, len(inputs))
         pages = [self._store.run_pages(run) for run in inputs]

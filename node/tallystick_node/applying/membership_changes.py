@@ -13,7 +13,7 @@ from tallystick_node.storage.membership_changes import MembershipChange
 _KINDS: Final = {kind.to_bytes(2, "little") for kind in (Kind.MEMBERS, Kind.AUTHORITY)}
 
 
-def steps_of(
+def changes_in_block(
     index: int, payload: bytes, row: bytes, applied: Applied
 ) -> Iterator[MembershipChange]:
     """Yields the block's successful MEMBERS and AUTHORITY records.
@@ -28,5 +28,5 @@ def steps_of(
         for number in range(count):
             at = offset + ENVELOPE_PREFIX_BYTES + RECORD_BYTES * number
             is_step = payload[at : at + 2] in _KINDS
-            if is_step and not any(block.results_of(first + number)):
+            if is_step and not any(block.record_results(first + number)):
                 yield MembershipChange(first + number, index, size)

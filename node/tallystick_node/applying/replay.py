@@ -8,7 +8,7 @@ from tallystick_ledger.limits import MAX_OPERATORS
 from tallystick_ledger.state_rows import Table
 from tallystick_node.applying import superseded_cards
 from tallystick_node.applying.apply import apply_entry
-from tallystick_node.applying.history_index import History, covered_until
+from tallystick_node.applying.history_index import HistoryIndex, first_unindexed_sequence
 from tallystick_node.environment import THIS_MACHINE, Environment
 from tallystick_node.limits import (
     HISTORY_CHUNK_RECORDS,
@@ -18,13 +18,13 @@ from tallystick_node.storage import Store
 log = structlog.get_logger(__name__)
 
 
-def recover(
+def rebuild_state(
     genesis: bytes,
     store: Store,
     *,
     chunk_records: int = HISTORY_CHUNK_RECORDS,
     machine: Environment = THIS_MACHINE,
-) -> tuple[Kernel, int, History]:
+) -> tuple[Kernel, int, HistoryIndex]:
     """Rebuilds the state at startup from the latest snapshot and the committed log.
 
     Replays the whole log if an on-disk index is behind the snapshot.
@@ -33,8 +33,8 @@ def recover(
         The kernel, the last applied log index and the history index.
     """
     kernel, applied = Kernel(genesis), 0
-    store.index_operators(_operators(kernel))
-    checkpoint = store.load_checkpoint()
+    store.index_operators(_operator_ids(kernel))
+    checkpoint = store.load_snapshot()
     if checkpoint is None:
         log.info("no snapshot", replays=store.commit_index)
     else:
@@ -43,34 +43,34 @@ def recover(
         except CheckpointError as error:
             log.warning("skipped a damaged snapshot", why=str(error), replays=store.commit_index)
         else:
-            if _indexes_reach(store, restored.status(), chunk_records):
+            if _indexes_cover_snapshot(store, restored.status(), chunk_records):
                 kernel, applied = restored, checkpoint[0]
                 log.info("snapshot loaded", index=applied, replays=store.commit_index - applied)
     superseded_cards.save_of_snapshot(kernel, store)
-    history = History(kernel, store, chunk_records=chunk_records, machine=machine)
+    history = HistoryIndex(kernel, store, chunk_records=chunk_records, machine=machine)
     for index, payload in store.payloads(applied + 1, store.commit_index + 1):
         done = apply_entry(kernel, store, index, payload)
         if done is not None:
-            history.applied(done.first_sequence + done.record_count)
+            history.on_applied(done.first_sequence + done.record_count)
         applied = index
     return kernel, applied, history
 
 
-def _operators(kernel: Kernel) -> list[PrincipalId]:
+def _operator_ids(kernel: Kernel) -> list[PrincipalId]:
     """Returns the ids of the operators' principals, in genesis order."""
     ledger_id = LedgerId(kernel.ledger_id)
     principals = [operator_principal(ledger_id, position) for position in range(MAX_OPERATORS)]
     return [each for each in principals if kernel.row(Table.PRINCIPAL, each) is not None]
 
 
-def _indexes_reach(store: Store, checkpoint: KernelStatus, chunk_records: int) -> bool:
+def _indexes_cover_snapshot(store: Store, checkpoint: KernelStatus, chunk_records: int) -> bool:
     """Returns whether the on-disk indexes cover everything in the snapshot."""
-    indexed = covered_until(store, chunk_records)
+    indexed = first_unindexed_sequence(store, chunk_records)
     if indexed < checkpoint.next_sequence:
         store.reset_history()
     for index, there, needed in (
         ("history", indexed, checkpoint.next_sequence),
-        ("names", store.names_known(checkpoint.names), checkpoint.names),
+        ("names", store.indexed_name_count(checkpoint.names), checkpoint.names),
         ("log tree", store.tree_leaf_count(), checkpoint.tree_size),
     ):
         if there < needed:

@@ -36,7 +36,7 @@ from tallystick_node.storage.segments import Segment, SegmentWriter
 _log = structlog.get_logger(__name__)
 
 
-class Cutter:
+class SegmentBuilder:
     """Writes applied entries to segment files, one batch at a time. Not thread-safe."""
 
     def __init__(
@@ -53,7 +53,7 @@ class Cutter:
         self._writer: SegmentWriter | None = None
         self._written_bytes = 0
 
-    def seal_some(self, applied_index: int) -> bool:
+    def write_next_batch(self, applied_index: int) -> bool:
         """Writes the next batch of entries to a segment and returns whether more remain.
 
         A full segment is verified and handed to the store.
@@ -63,22 +63,22 @@ class Cutter:
             OSError: The disk is full or a write failed. The next call restarts the segment.
         """
         writer = self._writer
-        low = self._store.open_from if writer is None else writer.next_index
+        low = self._store.first_unsealed_index if writer is None else writer.next_index
         if low > applied_index:
             return False
         self._writer = None
         if not self._store.room.has_room(self._segment_bytes):
             raise OSError(errno.ENOSPC, "cannot write a log segment: the disk is full")
         if writer is None:
-            writer, self._written_bytes = self._store.segments.begin(), 0
+            writer, self._written_bytes = self._store.segments.start_segment(), 0
         for entry in self._store.entries(low, applied_index + 1, SEALED_AT_ONCE_BYTES):
             writer.add(entry)
             self._written_bytes += len(entry.payload)
             if (
-                writer.next_index - self._store.open_from >= self._segment_entries
+                writer.next_index - self._store.first_unsealed_index >= self._segment_entries
                 or self._written_bytes >= self._segment_bytes
             ):
-                self._finish(writer)
+                self._finish_segment(writer)
                 return True
         self._writer = writer
         return writer.next_index <= applied_index
@@ -88,7 +88,7 @@ class Cutter:
         if self._writer is not None:
             self._writer.close()
 
-    def _finish(self, writer: SegmentWriter) -> None:
+    def _finish_segment(self, writer: SegmentWriter) -> None:
         segment = writer.finish()
         Segment.open(segment.path).verify()  # before the rows are deleted
         self._store.seal(segment)
@@ -96,10 +96,10 @@ class Cutter:
         _log.info("old log was sealed", first_index=segment.first, last_index=segment.last)
 
 
-class Sealer:
+class SegmentArchiver:
     """Moves applied entries into segment files on a rate-limited background thread.
 
-    Call `applied` on the applying thread, and everything else on the event loop.
+    Call `on_applied` on the applying thread, and everything else on the event loop.
     """
 
     def __init__(
@@ -113,11 +113,11 @@ class Sealer:
         """Starts moving into segments any entries left over from the previous run or an earlier
         release.
         """
-        self._cutter = Cutter(store, segment_entries=segment_entries)
+        self._cutter = SegmentBuilder(store, segment_entries=segment_entries)
         self._at_once = min(SEALED_AT_ONCE, segment_entries)
         self._applied_index = applied_index
         self._now_s = machine.monotonic_s
-        self._waiting_count = applied_index + 1 - store.open_from
+        self._waiting_count = applied_index + 1 - store.first_unsealed_index
         self._waiting_bytes = 0
         self._started_s = self._took_s = 0.0  # timing of the last batch
         self._is_busy = False
@@ -125,7 +125,7 @@ class Sealer:
         self._worker = machine.worker("sealer")
         self._begin_if_due()
 
-    def applied(self, index: int, size_bytes: int) -> None:
+    def on_applied(self, index: int, size_bytes: int) -> None:
         """Counts an applied entry, and starts writing to a segment if enough entries are
         waiting.
         """
@@ -143,17 +143,17 @@ class Sealer:
         is_due = self._waiting_count >= self._at_once or self._waiting_bytes >= SEALED_AT_ONCE_BYTES
         if is_due and not self._is_busy:
             self._is_busy = True
-            self._worker.put(self._work)
+            self._worker.put(self._write_batch)
 
-    def _work(self) -> None:
+    def _write_batch(self) -> None:
         """Writes one batch of entries to a segment, and schedules the next batch after a pause that
         limits CPU use.
         """
         started_s = self._now_s()
-        share = self._share(started_s)
+        share = self._cpu_share(started_s)
         self._waiting_count = self._waiting_bytes = 0
         try:
-            self._is_busy = self._cutter.seal_some(self._applied_index)
+            self._is_busy = self._cutter.write_next_batch(self._applied_index)
             self._started_s, self._took_s = started_s, self._now_s() - started_s
             rest_s = self._took_s * (1 / share - 1)
         except DamagedLogError as error:
@@ -163,9 +163,11 @@ class Sealer:
             _log.warning("old log cannot be sealed now", why=str(error))
             rest_s = DISK_CHECK_S
         if self._is_busy:
-            self._worker.tell(self._loop.call_later, rest_s, self._worker.put, self._work)
+            self._worker.post_callback(
+                self._loop.call_later, rest_s, self._worker.put, self._write_batch
+            )
 
-    def _share(self, now_s: float) -> float:
+    def _cpu_share(self, now_s: float) -> float:
         """Returns the share of one CPU to use, given the load since the last batch."""
         needed_s = self._waiting_bytes / SEALED_AT_ONCE_BYTES * self._took_s
         keeps_up = needed_s <= SEALING_SHARE * (now_s - self._started_s)

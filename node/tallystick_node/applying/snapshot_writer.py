@@ -10,7 +10,7 @@ therefore written up to the snapshot, and all rows are synced, before the snapsh
 
 from tallystick_core import Kernel, Snapshot
 
-from tallystick_node.applying.history_index import History
+from tallystick_node.applying.history_index import HistoryIndex
 from tallystick_node.environment import Environment
 from tallystick_node.limits import CHECKPOINT_SIZE_FACTOR, WRITE_TURNS
 from tallystick_node.storage import Store
@@ -19,14 +19,14 @@ from tallystick_node.storage import Store
 class SnapshotWriter:
     """Takes state snapshots and writes them to disk on a background thread.
 
-    Call `applied` only on the applying thread.
+    Call `on_applied` only on the applying thread.
     """
 
     def __init__(
         self,
         kernel: Kernel,
         store: Store,
-        history: History,
+        history: HistoryIndex,
         checkpoint_every_bytes: int,
         machine: Environment,
     ) -> None:
@@ -38,27 +38,27 @@ class SnapshotWriter:
         self._history = history
         self._every_bytes = checkpoint_every_bytes
         self._log_bytes = checkpoint_every_bytes * store.turn // WRITE_TURNS
-        self._state_bytes = store.checkpoint_bytes
+        self._state_bytes = store.snapshot_bytes
         self._is_writing = False
         self._worker = machine.worker("saver")
 
-    def applied(self, index: int, size_bytes: int) -> None:
+    def on_applied(self, index: int, size_bytes: int) -> None:
         """Counts an applied entry and starts a snapshot if enough log has accumulated."""
         self._log_bytes += size_bytes
         due_bytes = max(self._every_bytes, CHECKPOINT_SIZE_FACTOR * self._state_bytes)
         if self._log_bytes >= due_bytes and not self._is_writing:
-            self._begin(index)
+            self._start_snapshot(index)
 
     async def stop(self, index: int) -> None:
         """Stops the history index, and writes a snapshot at `index` if it speeds up a restart."""
-        self._begin(index)
+        self._start_snapshot(index)
         await self._history.stop()
         await self._worker.stop()
 
-    def _begin(self, index: int) -> None:
+    def _start_snapshot(self, index: int) -> None:
         self._is_writing = True
         log_bytes, self._log_bytes = self._log_bytes, 0
-        self._store.note_applied(index)
+        self._store.record_applied(index)
         snapshot = self._kernel.snapshot()
         # Write the snapshot only after the on-disk index covers it.
         self._history.flush(lambda: self._worker.put(self._write, index, snapshot, log_bytes))
@@ -67,5 +67,5 @@ class SnapshotWriter:
         if log_bytes > self._state_bytes:  # otherwise replay is no slower than writing
             state = snapshot.checkpoint(index)
             self._state_bytes = len(state)
-            self._store.write_checkpoint(index, state)
+            self._store.write_snapshot(index, state)
         self._is_writing = False

@@ -45,8 +45,8 @@ from tallystick_ledger.proofs.signed_notes import Note
 from tallystick_ledger.records import Members
 from tallystick_node.admin.audit import AuditError, FileBlocks
 from tallystick_node.backups import log_files
-from tallystick_node.backups.log_files import JoinedFiles, LogFileError, Part
-from tallystick_node.backups.storage import Directory, Storage
+from tallystick_node.backups.log_files import JoinedFiles, LogFileEntry, LogFileError
+from tallystick_node.backups.storage import DirectoryStorage, Storage
 from tallystick_node.errors import NodeError
 from tallystick_node.peers.identity import GENESIS_FILE, RESTORED_FILE
 
@@ -69,7 +69,7 @@ class DamagedBackupError(BackupError):
 
 
 @dataclass(frozen=True, slots=True)
-class Contents:
+class Manifest:
     """The backup manifest, stored as `backup.json`.
 
     Attributes:
@@ -83,7 +83,7 @@ class Contents:
         signers: How many of `members` lead to the membership that signed the checkpoint.
     """
 
-    parts: tuple[Part, ...] = ()
+    parts: tuple[LogFileEntry, ...] = ()
     tree: Frontier = field(default_factory=Frontier)
     next_sequence: int = 1
     next_timestamp_ns: int = 0
@@ -139,7 +139,7 @@ class Contents:
                 )
             peaks = tuple(map(bytes.fromhex, content["tree"]["peaks"]))
             return cls(
-                tuple(Part(**part) for part in content["parts"]),
+                tuple(LogFileEntry(**part) for part in content["parts"]),
                 Frontier(content["tree"]["size"], peaks),
                 content["next_sequence"],
                 content["next_timestamp_ns"],
@@ -164,13 +164,13 @@ class Backup:
         Raises:
             BackupError: The backup is missing or corrupt.
         """
-        self.storage = Directory(storage) if isinstance(storage, Path) else storage
-        self._digests: dict[tuple[Part, ...], bytes] = {}
+        self.storage = DirectoryStorage(storage) if isinstance(storage, Path) else storage
+        self._digests: dict[tuple[LogFileEntry, ...], bytes] = {}
         try:
             self.genesis = Genesis.decode(self._read(GENESIS_FILE))
         except LedgerError as error:
             raise BackupError(f"{GENESIS_FILE} is corrupt: {error}") from error
-        self.contents = Contents.decode(self._read(CONTENTS_FILE))
+        self.contents = Manifest.decode(self._read(CONTENTS_FILE))
 
     @classmethod
     def create(cls, storage: Storage | Path, genesis: Genesis) -> Self:
@@ -179,7 +179,7 @@ class Backup:
         Raises:
             BackupError: The location is not empty.
         """
-        storage = Directory(storage) if isinstance(storage, Path) else storage
+        storage = DirectoryStorage(storage) if isinstance(storage, Path) else storage
         with storage.lock():
             if (
                 storage.read(CONTENTS_FILE) is not None
@@ -188,14 +188,14 @@ class Backup:
             ):
                 raise BackupError(f"{storage} is not empty and does not contain a backup")
             storage.write(GENESIS_FILE, genesis.encode())
-            storage.write(CONTENTS_FILE, Contents(rules_version=genesis.rules_version).encode())
+            storage.write(CONTENTS_FILE, Manifest(rules_version=genesis.rules_version).encode())
         return cls(storage)
 
     @contextmanager
     def lock(self) -> Iterator[None]:
         """Locks the backup for writing, and reloads `contents`, which may be outdated by then."""
         with self.storage.lock():
-            self.contents = Contents.decode(self._read(CONTENTS_FILE))
+            self.contents = Manifest.decode(self._read(CONTENTS_FILE))
             yield
 
     def _read(self, name: str) -> bytes:
@@ -217,13 +217,13 @@ class Backup:
         """
         content = self.storage.read(RESTORED_FILE)
         try:
-            notes = () if content is None else parse_all(_text(content))
+            notes = () if content is None else parse_all(_decode_text(content))
             check_all(notes[:-1], self.genesis)
         except ValueError as error:
             raise BackupError(f"{RESTORED_FILE} is corrupt: {error}") from error
         return notes
 
-    def signed(self, genesis: Genesis | None = None) -> Endorsement | None:
+    def signed_checkpoint(self, genesis: Genesis | None = None) -> Endorsement | None:
         """Verifies and returns the backup's signed checkpoint, or None if it has none.
 
         `genesis` is from a trusted source, and defaults to the backup's own copy.
@@ -250,7 +250,7 @@ class Backup:
         """Returns files that look like private keys, which a user may have copied in."""
         return sorted(name for name in self.storage.names() if name.endswith(_OF_KEYS))
 
-    def read_back(self) -> None:
+    def verify_checksums(self) -> None:
         """Verifies every log file against its checksum.
 
         Raises:
@@ -266,7 +266,7 @@ class Backup:
             if part.name not in names:
                 self.verify(part)
 
-    def verify(self, part: Part) -> None:
+    def verify(self, part: LogFileEntry) -> None:
         """Verifies one log file against its checksum.
 
         Raises:
@@ -276,18 +276,18 @@ class Backup:
             with self.storage.open(part.name) as file:
                 log_files.verify(file, part)
         except OSError as error:
-            raise self.damaged(part, log_files.unreadable(part, error)) from error
+            raise self.damage_error(part, log_files.unreadable_file_error(part, error)) from error
         except LogFileError as error:
-            raise self.damaged(part, error) from error
+            raise self.damage_error(part, error) from error
 
-    def damaged(self, part: Part, cause: LogFileError) -> DamagedBackupError:
+    def damage_error(self, part: LogFileEntry, cause: LogFileError) -> DamagedBackupError:
         """Returns an error that says where the damage in a file starts, and how to repair it."""
         return DamagedBackupError(
-            f"{cause}. The damage starts {self._damage_in(part)}. Run `tallystick backup "
+            f"{cause}. The damage starts {self._describe_damage(part)}. Run `tallystick backup "
             f"{self.storage} --repair` to fetch the file again"
         )
 
-    def _damage_in(self, part: Part) -> str:
+    def _describe_damage(self, part: LogFileEntry) -> str:
         """Describes the position of the first invalid block in a damaged file."""
         genesis, sequence, timestamp_ns, left = (
             self.genesis,
@@ -339,6 +339,6 @@ def is_backup(directory: Path) -> bool:
     return (directory / CONTENTS_FILE).is_file()
 
 
-def _text(content: bytes) -> str:
+def _decode_text(content: bytes) -> str:
     """Decodes a file that operators send to each other, which may change its line endings."""
     return content.decode().replace("\r\n", "\n")

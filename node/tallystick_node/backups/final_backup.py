@@ -5,7 +5,7 @@ their logs, by Raft's election rule. With the directories of *all* nodes availab
 lost and the operators have nothing to decide. Instead, each node signs the restoration with its own
 key and never starts again.
 
-Verifying the backup takes time, and the nodes might be restarted meanwhile. `sign_for_all`
+Verifying the backup takes time, and the nodes might be restarted meanwhile. `retire_nodes_and_sign`
 therefore checks again that their logs are unchanged and prevents them from starting before it
 releases the signatures. After a crash in between, the nodes stay down and the command can be
 repeated.
@@ -23,15 +23,17 @@ from tallystick_ledger.governance.restore import encode_all, sign_end
 from tallystick_ledger.proofs.signed_notes import Note
 from tallystick_node.admin.audit import FileBlocks, NodeBlocks
 from tallystick_node.backups.files import Backup, BackupError
-from tallystick_node.backups.restore import add_log_of
-from tallystick_node.backups.writer import Writer
+from tallystick_node.backups.restore import append_node_log
+from tallystick_node.backups.writer import BackupWriter
 from tallystick_node.consensus.stale_replica import LogEnd, is_copy
 from tallystick_node.peers.identity import DATABASE_DIRECTORY, NodeIdentity
-from tallystick_node.peers.restore_epochs import note_replaced
+from tallystick_node.peers.restore_epochs import mark_replaced
 from tallystick_node.storage import Store
 
 
-def add_all(backup: Backup, directories: Mapping[int, Path], *, threads: int) -> dict[int, LogEnd]:
+def append_newest_log(
+    backup: Backup, directories: Mapping[int, Path], *, threads: int
+) -> dict[int, LogEnd]:
     """Adds the most up-to-date log to the backup, and returns where each node's log ends.
 
     Also verifies that no node has committed anything else. `directories` has all nodes, by Raft id,
@@ -48,40 +50,40 @@ def add_all(backup: Backup, directories: Mapping[int, Path], *, threads: int) ->
             f"the directory of node {min(absent)} is missing, and that node may have acknowledged "
             "entries that the backup lacks"
         )
-    with _stores(directories) as stores, ExitStack() as stack:
-        raft_id = most_complete(stores)
+    with _open_stores(directories) as stores, ExitStack() as stack:
+        raft_id = most_up_to_date_node(stores)
         identity = NodeIdentity.load(directories[raft_id], raft_id)
-        writer = Writer(backup, threads=threads)
+        writer = BackupWriter(backup, threads=threads)
         stack.callback(writer.close)
-        add_log_of(stores[raft_id], identity, backup, writer, threads=threads)
+        append_node_log(stores[raft_id], identity, backup, writer, threads=threads)
         if backup.contents.members:
             raise BackupError(
                 "the membership has changed since the genesis, so the operators must sign the "
                 "restoration"
             )
         for raft_id, store in stores.items():
-            _require_all(backup, raft_id, store)
+            _require_complete_backup(backup, raft_id, store)
         return {raft_id: _log_end(store) for raft_id, store in stores.items()}
 
 
-def most_complete(stores: Mapping[int, Store]) -> int:
+def most_up_to_date_node(stores: Mapping[int, Store]) -> int:
     """Returns the id of the node whose log is most up-to-date by Raft's rule."""
     return max(stores, key=lambda raft_id: _log_end(stores[raft_id]))
 
 
-def sign_for_all(
+def retire_nodes_and_sign(
     text: str, backup: Backup, directories: Mapping[int, Path], ends: Mapping[int, LogEnd]
 ) -> Note:
     """Permanently retires all nodes, and signs the restore decision with each node's key.
 
     `text` asserts that the log ends with the backup. `directories` has all nodes, by Raft id, and
-    `ends` is from `add_all`.
+    `ends` is from `append_newest_log`.
 
     Raises:
-        BackupError: A node's log has changed since `add_all`.
+        BackupError: A node's log has changed since `append_newest_log`.
         StartRefusedError: A store cannot be opened, for example because its node is running.
     """
-    with _stores(directories) as stores:
+    with _open_stores(directories) as stores:
         for raft_id, store in stores.items():
             if _log_end(store) != ends[raft_id]:
                 raise BackupError(
@@ -93,12 +95,12 @@ def sign_for_all(
             signed = sign_end(text, backup.genesis, raft_id, identity.ledger_key)
             found = found.with_signatures(signed.signatures)
         for raft_id, directory in directories.items():
-            note_replaced(NodeIdentity.load(directory, raft_id), encode_all([found]))
+            mark_replaced(NodeIdentity.load(directory, raft_id), encode_all([found]))
     return found
 
 
 @contextmanager
-def _stores(directories: Mapping[int, Path]) -> Iterator[dict[int, Store]]:
+def _open_stores(directories: Mapping[int, Path]) -> Iterator[dict[int, Store]]:
     """Opens and locks the stores of stopped nodes, refusing copied directories."""
     stores: dict[int, Store] = {}
     with ExitStack() as stack:
@@ -118,7 +120,7 @@ def _log_end(store: Store) -> LogEnd:
     return (runs[-1][1] if runs else 0, store.last_index)
 
 
-def _require_all(backup: Backup, raft_id: int, store: Store) -> None:
+def _require_complete_backup(backup: Backup, raft_id: int, store: Store) -> None:
     """Raises BackupError unless the backup has all of the node's committed blocks."""
     with backup.log() as joined:
         kept = iter(FileBlocks(joined))

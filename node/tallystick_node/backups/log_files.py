@@ -34,7 +34,7 @@ _CACHED_CHUNKS: Final = 64
 
 
 @dataclass(frozen=True, slots=True)
-class Part:
+class LogFileEntry:
     """The manifest entry for one log file of a backup. The file is named after `first_sequence`.
 
     The size and the hex SHA-256 cover the committed log, before compression.
@@ -61,7 +61,7 @@ class LogFileError(Exception):
 class Appender:
     """Appends log to an open file. `hashed` and `size_bytes` cover all log in the file."""
 
-    def __init__(self, file: IO[bytes], part: Part) -> None:
+    def __init__(self, file: IO[bytes], part: LogFileEntry) -> None:
         """Verifies that `file` starts with `part`, and discards whatever follows.
 
         Raises:
@@ -83,12 +83,14 @@ class Appender:
         while len(self._pending) >= CHUNK_BYTES:
             self._write_chunk()
 
-    def flush(self) -> Part:
+    def flush(self) -> LogFileEntry:
         """Ends the current chunk, and returns the manifest entry for the file."""
         if self._pending:
             self._write_chunk()
         part = self._part
-        return Part(part.first_sequence, self.size_bytes, self.hashed.hexdigest(), part.gzip)
+        return LogFileEntry(
+            part.first_sequence, self.size_bytes, self.hashed.hexdigest(), part.gzip
+        )
 
     def _write_chunk(self) -> None:
         chunk = self._pending[:CHUNK_BYTES]
@@ -96,7 +98,7 @@ class Appender:
         del self._pending[:CHUNK_BYTES]
 
 
-def verify(file: IO[bytes], part: Part) -> "_Hash":
+def verify(file: IO[bytes], part: LogFileEntry) -> "_Hash":
     """Reads `part` from the start of a file, and returns its hash object.
 
     Raises:
@@ -113,14 +115,14 @@ def verify(file: IO[bytes], part: Part) -> "_Hash":
     return found
 
 
-def _read_chunk(file: IO[bytes], part: Part, left: int) -> bytes:
+def _read_chunk(file: IO[bytes], part: LogFileEntry, left: int) -> bytes:
     """Returns the next chunk of log, of which the file must have `left` more bytes."""
     try:
         chunk = _decompress(file) if part.gzip else file.read(min(left, CHUNK_BYTES))
     except zlib.error as error:
         raise LogFileError(f"{part.name} is corrupt: {error}") from error
     except OSError as error:
-        raise unreadable(part, error) from error
+        raise unreadable_file_error(part, error) from error
     if not chunk:
         raise LogFileError(f"{part.name} is truncated: {left:,} bytes of log are missing")
     if len(chunk) > left:
@@ -141,14 +143,14 @@ def _decompress(file: IO[bytes]) -> bytes:
     return bytes(chunk)
 
 
-def unreadable(part: Part, error: OSError) -> LogFileError:
+def unreadable_file_error(part: LogFileEntry, error: OSError) -> LogFileError:
     return LogFileError(f"failed to read {part.name}: {error.strerror}")
 
 
 class JoinedFiles:
     """A seekable view of the log in several files, with one file open at a time."""
 
-    def __init__(self, storage: Storage, parts: Sequence[Part]) -> None:
+    def __init__(self, storage: Storage, parts: Sequence[LogFileEntry]) -> None:
         self._storage = storage
         self._parts = parts
         self._part_starts = [0, *accumulate(part.size_bytes for part in parts)]
@@ -157,7 +159,7 @@ class JoinedFiles:
         self._hashed = hashlib.sha256()
         self._digests: list[bytes] = []  # of each chunk as it was first read
         self._chunk = lru_cache(_CACHED_CHUNKS)(self._load)
-        self._open: tuple[Part, IO[bytes]] | None = None
+        self._open: tuple[LogFileEntry, IO[bytes]] | None = None
         self.position = 0
 
     def seek(self, at: int) -> int:
@@ -193,7 +195,7 @@ class JoinedFiles:
         start = self._starts[number]
         at = bisect_right(self._part_starts, start) - 1
         part, left = self._parts[at], self._part_starts[at + 1] - start
-        file = self._file(part)
+        file = self._open_file(part)
         file.seek(self._offsets[number])
         chunk = _read_chunk(file, part, left)
         if number + 1 == len(self._starts):
@@ -205,11 +207,11 @@ class JoinedFiles:
             raise LogFileError(f"{part.name} changed while it was being read")
         return chunk
 
-    def _file(self, part: Part) -> IO[bytes]:
+    def _open_file(self, part: LogFileEntry) -> IO[bytes]:
         if self._open is None or self._open[0] is not part:
             self.close()
             try:
                 self._open = (part, self._storage.open(part.name))
             except OSError as error:
-                raise unreadable(part, error) from error
+                raise unreadable_file_error(part, error) from error
         return self._open[1]

@@ -36,7 +36,7 @@ def leaf_hashes(content: bytes, row: bytes) -> Iterator[bytes]:
     if len(block.applied.effect_counts) != block.header.envelope_count:
         raise ValueError("the execution results belong to a different block")
     for position, (first, count, at) in enumerate(block.envelopes()):
-        results = merkle.root_of(block.results_of(first, count), RESULT_BYTES) if row else b""
+        results = merkle.root_of(block.record_results(first, count), RESULT_BYTES) if row else b""
         yield Leaf(
             block.header.rules_version,
             count,
@@ -44,21 +44,21 @@ def leaf_hashes(content: bytes, row: bytes) -> Iterator[bytes]:
             TimestampNs(block.timestamp_ns(first)),
             content[at : at + ENVELOPE_HEADER_BYTES],
             Signature(content[at + ENVELOPE_HEADER_BYTES : at + ENVELOPE_PREFIX_BYTES]),
-            results or _plain_root(count),
+            results or _all_success_root(count),
             merkle.root_of(block.applied.effects_of(position), EFFECT_BYTES),
         ).leaf_hash()
 
 
-def new_member(content: bytes, row: bytes) -> bytes:
+def find_members_record(content: bytes, row: bytes) -> bytes:
     """Returns the block's successful MEMBERS record, or b"" if there is none."""
     block = AppliedBlock(content, row)
-    if block.header.record_count != 1 or any(block.results_of(block.header.first_sequence)):
+    if block.header.record_count != 1 or any(block.record_results(block.header.first_sequence)):
         return b""
     record = content[-RECORD_BYTES:]
     return record if record[:2] == _MEMBERS else b""
 
 
 @lru_cache(maxsize=1024)
-def _plain_root(record_count: int) -> bytes:
+def _all_success_root(record_count: int) -> bytes:
     """Returns the Merkle root of `record_count` all-zero (successful) results."""
     return merkle.root_of(bytes(RESULT_BYTES * record_count), RESULT_BYTES)

@@ -11,7 +11,7 @@ from tallystick_ledger.proofs.signed_notes import Note
 
 
 @dataclass(frozen=True, slots=True)
-class Signed:
+class SignedTreeHead:
     """The log size and Merkle root that a verified receipt or checkpoint attests to.
 
     Attributes:
@@ -31,7 +31,7 @@ class Signed:
     sequence: int = 0
 
 
-def signed_in(name: str, read: SignedReceipt | Note, history: History) -> Signed:
+def read_tree_head(name: str, read: SignedReceipt | Note, history: History) -> SignedTreeHead:
     """Verifies a receipt or checkpoint and returns the log size and Merkle root that it signs.
 
     Raises:
@@ -43,20 +43,20 @@ def signed_in(name: str, read: SignedReceipt | Note, history: History) -> Signed
     tree = endorsement.checkpoint
     at_s = checkpoints.signed_at_s(note, history.genesis, history.at(tree.size))
     if isinstance(read, Note):
-        return Signed(name, tree.size, tree.root, at_s)
-    return Signed(name, tree.size, tree.root, at_s, read.leaf_index, read.sequence)
+        return SignedTreeHead(name, tree.size, tree.root, at_s)
+    return SignedTreeHead(name, tree.size, tree.root, at_s, read.leaf_index, read.sequence)
 
 
 def split_discarded(
-    shown: Iterable[Signed], restorations: Sequence[Restoration]
-) -> tuple[list[Signed], list[tuple[Signed, Restoration]]]:
+    shown: Iterable[SignedTreeHead], restorations: Sequence[Restoration]
+) -> tuple[list[SignedTreeHead], list[tuple[SignedTreeHead, Restoration]]]:
     """Splits verified receipts and checkpoints into those still valid and those that a restore from
     backup discarded.
 
     The part of a discarded log that the restoration preserved must still be in the log. Verify that
     against the restorations' trees.
     """
-    kept, given_up = list[Signed](), list[tuple[Signed, Restoration]]()
+    kept, given_up = list[SignedTreeHead](), list[tuple[SignedTreeHead, Restoration]]()
     for each in shown:
         found = explains(restorations, each.size, each.at_s)
         if found is None:
@@ -66,7 +66,7 @@ def split_discarded(
     return kept, given_up
 
 
-def missing(size: int, shown: Iterable[Signed]) -> list[Signed]:
+def find_missing(size: int, shown: Iterable[SignedTreeHead]) -> list[SignedTreeHead]:
     """Returns the verified receipts and checkpoints whose log size exceeds `size`, smallest
     first.
     """

@@ -32,8 +32,8 @@ from tallystick_ledger.proofs.signed_notes import Note
 from tallystick_node.admin.audit import FileBlocks, NodeBlocks, audit
 from tallystick_node.applying.applied_rows import encode_applied
 from tallystick_node.backups.files import Backup, BackupError
-from tallystick_node.backups.writer import Writer
-from tallystick_node.consensus.stale_replica import note_copy
+from tallystick_node.backups.writer import BackupWriter
+from tallystick_node.consensus.stale_replica import mark_copy
 from tallystick_node.directory_sync import replace_file, sync_directory
 from tallystick_node.errors import AlreadyInitialisedError
 from tallystick_node.peers.identity import (
@@ -81,7 +81,7 @@ def check_directory(directory: Path, backup: Backup, raft_id: int) -> None:
         raise AlreadyInitialisedError(f"{genesis} belongs to a different ledger")
 
 
-def make_node(
+def restore_node(
     directory: Path,
     backup: Backup,
     raft_id: int,
@@ -134,17 +134,17 @@ def make_store(
     Store.create(path, identity, database=database)
     store = Store.open(path, identity, database=database)
     try:
-        for group in _groups(blocks):
+        for group in _entry_batches(blocks):
             store.write([(group, None)])
             store.sync()
             on_written(sum(len(entry.payload) for entry in group))
         store.write([((), HardState(_TERM, 0, store.last_index))])
     finally:
         store.close()
-    note_copy(directory)
+    mark_copy(directory)
 
 
-def _groups(blocks: Iterable[bytes]) -> Iterator[list[LogEntry]]:
+def _entry_batches(blocks: Iterable[bytes]) -> Iterator[list[LogEntry]]:
     """Yields the blocks as log entries, in batches of about `_GROUP_BYTES`."""
     group, size_bytes = list[LogEntry](), 0
     for index, block in enumerate(blocks, 1):
@@ -157,11 +157,11 @@ def _groups(blocks: Iterable[bytes]) -> Iterator[list[LogEntry]]:
         yield group
 
 
-def add_log_of(
+def append_node_log(
     store: Store,
     identity: NodeIdentity,
     backup: Backup,
-    writer: Writer,
+    writer: BackupWriter,
     *,
     threads: int,
     on_block: Callable[[int], None] = lambda _: None,
@@ -181,7 +181,7 @@ def add_log_of(
         tree = (writer.tree.size, writer.tree.root())
         keys, time_ns = (identity.ledger_key, identity.cosigner_key), writer.next_timestamp_ns - 1
         own = checkpoints.sign(identity.genesis, identity.member, keys, tree, time_ns)
-        writer.keep(writer.proof or own)
+        writer.commit(writer.proof or own)
 
     def add(block: bytes, applied: Applied) -> None:
         if block_header(block).first_sequence < writer.next_sequence:
@@ -191,7 +191,7 @@ def add_log_of(
             keep()
 
     known, before = writer.tree, writer.tree_size
-    last = next((each for each in _from_end(store) if each), b"")
+    last = next((each for each in _payloads_newest_first(store) if each), b"")
     end = block_header(last) if last else None
     if end is None or end.first_sequence + end.record_count < writer.next_sequence:
         raise BackupError(f"the log of node {identity.raft_id} is shorter than the backup")
@@ -202,6 +202,6 @@ def add_log_of(
         keep()
 
 
-def _from_end(store: Store) -> Iterator[bytes]:
+def _payloads_newest_first(store: Store) -> Iterator[bytes]:
     """Yields the log's payloads, newest first."""
     return (store.payload(index) or b"" for index in range(store.last_index, 0, -1))

@@ -11,7 +11,7 @@ from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 from typing import IO, Final, Protocol
 
-from tallystick_node.directory_sync import private, replace_file, sync_directory
+from tallystick_node.directory_sync import owner_only_opener, replace_file, sync_directory
 from tallystick_node.errors import NodeError
 
 # Limits the file size, because every run rereads the last file.
@@ -59,7 +59,7 @@ class Storage(Protocol):
         """Replaces a log file with the content of `file`, atomically and durably."""
 
 
-class Directory:
+class DirectoryStorage:
     """Backup storage in a local directory."""
 
     part_bytes = PART_BYTES
@@ -104,7 +104,7 @@ class Directory:
         path = self.path / name
         path.parent.mkdir(mode=0o700, exist_ok=True)
         # Private, as the log is not encrypted. `Path.open` accepts no opener.
-        return open(path, "w+b" if is_new else "r+b", opener=private)
+        return open(path, "w+b" if is_new else "r+b", opener=owner_only_opener)
 
     def save(self, name: str, file: IO[bytes]) -> None:
         file.flush()

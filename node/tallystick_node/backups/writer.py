@@ -1,12 +1,13 @@
 """Appends verified blocks to a backup.
 
-Each block is validated as it arrives (files.py). `keep` commits the blocks if nodes have signed the
-log at exactly that size. A MEMBERS record may change the membership along the way. As in a members
-file, the previous membership must sign the change, so such a block must be committed before the
-next one is added. Forging a membership therefore requires signatures from the previous one.
+Each block is validated as it arrives (files.py). `commit` stores the blocks if nodes have signed
+the log at exactly that size. A MEMBERS record may change the membership along the way. As in a
+members file, the previous membership must sign the change, so such a block must be committed before
+the next one is added. Forging a membership therefore requires signatures from the previous one.
 
 Nodes that have left cannot sign any more. Their signatures on each change come from the members
-file (`use_proofs`), and the log between two such changes is committed together with the later one.
+file (`import_proofs`), and the log between two such changes is committed together with the later
+one.
 """
 
 import secrets
@@ -26,13 +27,18 @@ from tallystick_ledger.proofs.receipts import SignedReceipt
 from tallystick_ledger.proofs.signed_notes import Note
 from tallystick_ledger.records import Members, decode
 from tallystick_node.backups.files import CONTENTS_FILE, Backup, BackupError, DamagedBackupError
-from tallystick_node.backups.log_files import Appender, LogFileError, Part, unreadable
-from tallystick_node.backups.merkle_leaves import leaf_hashes, new_member
+from tallystick_node.backups.log_files import (
+    Appender,
+    LogFileEntry,
+    LogFileError,
+    unreadable_file_error,
+)
+from tallystick_node.backups.merkle_leaves import find_members_record, leaf_hashes
 
 _SEED_BYTES: Final = 32
 
 
-class Writer:
+class BackupWriter:
     """Appends blocks to a backup and commits them with a signed checkpoint.
 
     Only one process at a time can write to a backup.
@@ -56,7 +62,7 @@ class Writer:
         with ExitStack() as stack:
             stack.enter_context(backup.lock())
             self._new = backup.contents
-            self.drop()
+            self.roll_back()
             self._lock = stack.pop_all()
 
     @property
@@ -94,7 +100,7 @@ class Writer:
         """The checkpoint that proves the membership change in the last block, if known."""
         return self._proofs.get(self.tree_size) if self._has_changed else None
 
-    def use_proofs(self, steps: Iterable[SignedReceipt]) -> None:
+    def import_proofs(self, steps: Iterable[SignedReceipt]) -> None:
         """Takes the checkpoints of membership changes from a verified members file."""
         self._proofs = {
             checkpoints.Checkpoint.parse(step.checkpoint.text).size: step.checkpoint
@@ -111,7 +117,7 @@ class Writer:
         return self._tail is not None and self._tail.size_bytes >= self._part_bytes
 
     def add(self, block: bytes, row: bytes) -> None:
-        """Validates a block and appends it with its encoded results. `keep` commits it later.
+        """Validates a block and appends it with its encoded results. `commit` stores it later.
 
         Raises:
             BackupError: The block is out of order or has an invalid signature.
@@ -119,8 +125,8 @@ class Writer:
             OSError: The block cannot be written.
         """
         if self._tail is not None and self._is_long:
-            self._new = replace(self._new, parts=self._written(self._tail, self._new.parts))
-            self._end_part()
+            self._new = replace(self._new, parts=self._store_log_file(self._tail, self._new.parts))
+            self._close_log_file()
         genesis, before = self._backup.genesis, self._new
         check = check_block(
             block,
@@ -139,8 +145,11 @@ class Writer:
                 f"invalid block at record {before.next_sequence}: {Code(check.code).name}: "
                 f"{check.detail}"
             )
-        tree, member = before.tree.extended(leaf_hashes(block, row)), new_member(block, row)
-        tail = self._tail = self._tail or self._begin_part()
+        tree, member = (
+            before.tree.extended(leaf_hashes(block, row)),
+            find_members_record(block, row),
+        )
+        tail = self._tail = self._tail or self._open_log_file()
         tail.write(block)
         self._new = replace(
             before,
@@ -152,7 +161,7 @@ class Writer:
             signers=len(before.members),
         )
 
-    def keep(self, note: Note) -> None:
+    def commit(self, note: Note) -> None:
         """Commits the added blocks after verifying them against a signed checkpoint.
 
         Args:
@@ -174,22 +183,22 @@ class Writer:
             )
         parts = self._new.parts
         if self._tail is not None:
-            parts = self._written(self._tail, parts)
+            parts = self._store_log_file(self._tail, parts)
         self._new = replace(self._new, parts=parts, checkpoint=note.encode())
         self._backup.storage.write(CONTENTS_FILE, self._new.encode())
         self._backup.contents = self._new
         # Later checkpoints are signed by the new membership.
         self._new = replace(self._new, signers=len(self._new.members))
         if self._is_long:
-            self._end_part()
+            self._close_log_file()
 
-    def drop(self) -> None:
+    def roll_back(self) -> None:
         """Discards the blocks added since the last commit.
 
         Raises:
             BackupError: The last log file is corrupt.
         """
-        self._end_part()
+        self._close_log_file()
         contents = self._backup.contents
         self._new = replace(contents, signers=len(contents.members))
         if not contents.parts or contents.parts[-1].size_bytes >= self._part_bytes:
@@ -201,19 +210,21 @@ class Writer:
         try:
             file = self._backup.storage.edit(last.name, is_new=False)
         except FileNotFoundError as error:
-            raise self._backup.damaged(last, unreadable(last, error)) from error
+            raise self._backup.damage_error(last, unreadable_file_error(last, error)) from error
         try:
             self._tail = Appender(file, last)
         except LogFileError as error:
             file.close()
-            raise self._backup.damaged(last, error) from error
+            raise self._backup.damage_error(last, error) from error
 
     def close(self) -> None:
         """Closes the open log file and releases the lock, without committing."""
         with self._lock:
-            self._end_part()
+            self._close_log_file()
 
-    def _written(self, tail: Appender, parts: tuple[Part, ...]) -> tuple[Part, ...]:
+    def _store_log_file(
+        self, tail: Appender, parts: tuple[LogFileEntry, ...]
+    ) -> tuple[LogFileEntry, ...]:
         """Stores and verifies the open log file, and returns the updated file list."""
         part = tail.flush()
         if parts[-1:] == (part,):
@@ -227,11 +238,11 @@ class Writer:
             ) from error
         return (*(each for each in parts if each.name != part.name), part)
 
-    def _begin_part(self) -> Appender:
-        part = Part(self._new.next_sequence, 0, "", gzip=True)
+    def _open_log_file(self) -> Appender:
+        part = LogFileEntry(self._new.next_sequence, 0, "", gzip=True)
         return Appender(self._backup.storage.edit(part.name, is_new=True), part)
 
-    def _end_part(self) -> None:
+    def _close_log_file(self) -> None:
         if self._tail is not None:
             self._tail.file.close()
         self._tail = None

@@ -6,7 +6,7 @@ applied state at the time of the read, and gets a `Reader`: a principal and a sc
 here follows from those two and from state rows.
 
 Row visibility is declared next to the rows (`tallystick_ledger.state_rows.read_permissions`), and
-the kernel filters by it. Services read rows through a `Sight`.
+the kernel filters by it. Services read rows through a `ReaderView`.
 
     scope of the key             accounts, holds, limits,    envelopes             state digest
                                  mandates, claims, disputes, history
@@ -57,7 +57,7 @@ _HEALTH: Final = "/grpc.health.v1.Health/"
 _REFLECTION: Final = "/grpc.reflection.v1alpha.ServerReflection/"
 
 
-class Token(Enum):
+class TokenRequirement(Enum):
     """Whether an RPC requires a signed read token."""
 
     NONE = auto()  # a token, if sent, is ignored
@@ -66,61 +66,71 @@ class Token(Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class Rule:
+class AccessRule:
     """The access rule for one RPC. `who` is the description in docs/operations/security.md."""
 
     who: str
-    token: Token = Token.REQUIRED
+    token: TokenRequirement = TokenRequirement.REQUIRED
 
 
-_ANYBODY: Final = Rule("anybody", Token.NONE)
-_PINNED_PEERS: Final = Rule("the other members, with their pinned certificates", Token.NONE)
+_ANYBODY: Final = AccessRule("anybody", TokenRequirement.NONE)
+_PINNED_PEERS: Final = AccessRule(
+    "the other members, with their pinned certificates", TokenRequirement.NONE
+)
 
-RULES: Final[dict[str, Rule]] = {
-    _LEDGER + "Submit": Rule("anybody; authorized by the signatures in the request", Token.NONE),
-    _LEDGER + "SubmitStream": Rule(
-        "anybody; authorized by the signatures in the request", Token.NONE
+RULES: Final[dict[str, AccessRule]] = {
+    _LEDGER + "Submit": AccessRule(
+        "anybody; authorized by the signatures in the request", TokenRequirement.NONE
     ),
-    _LEDGER + "GetRows": Rule("any active key; only rows visible to that key"),
-    _LEDGER + "GetAccounts": Rule("the account's owner; AUDIT"),
-    _LEDGER + "GetHolds": Rule("the owner of either account; AUDIT"),
-    _LEDGER + "GetChannels": Rule("the owner of either account; AUDIT"),
-    _LEDGER + "GetLimits": Rule("keys of the principal; AUDIT; for zones any active key"),
-    _LEDGER + "GetKeys": Rule("the requested principal; AUDIT"),
-    _LEDGER + "GetNetting": Rule("the unit's issuer; members, for their own data; AUDIT"),
-    _LEDGER + "GetMandates": Rule("the requested principal; AUDIT"),
-    _LEDGER + "GetClaims": Rule("the requested principal; AUDIT"),
-    _LEDGER + "GetCards": Rule("any active key; drafts: their owner, AUDIT"),
-    _LEDGER + "ListCards": Rule("any active key; drafts: their owner, AUDIT"),
-    _LEDGER + "ListPrices": Rule("any active key; drafts: their owner, AUDIT"),
-    _LEDGER + "GetNames": Rule("any active key"),
-    _LEDGER + "ListNames": Rule("any active key"),
-    _LEDGER + "GetDisputes": Rule("the requested principal; AUDIT"),
-    _LEDGER + "GetGrants": Rule("the requested principal; AUDIT"),
-    _LEDGER + "GetEnvelope": Rule("the signer's principal; AUDIT"),
-    _LEDGER + "ListRecords": Rule("the account's owner; AUDIT"),
-    _LEDGER + "Watch": Rule("the account's owner; AUDIT"),
-    _LEDGER + "GetStatus": Rule("anybody; with the digest: any active key", Token.ON_DEMAND),
+    _LEDGER + "SubmitStream": AccessRule(
+        "anybody; authorized by the signatures in the request", TokenRequirement.NONE
+    ),
+    _LEDGER + "GetRows": AccessRule("any active key; only rows visible to that key"),
+    _LEDGER + "GetAccounts": AccessRule("the account's owner; AUDIT"),
+    _LEDGER + "GetHolds": AccessRule("the owner of either account; AUDIT"),
+    _LEDGER + "GetChannels": AccessRule("the owner of either account; AUDIT"),
+    _LEDGER + "GetLimits": AccessRule("keys of the principal; AUDIT; for zones any active key"),
+    _LEDGER + "GetKeys": AccessRule("the requested principal; AUDIT"),
+    _LEDGER + "GetNetting": AccessRule("the unit's issuer; members, for their own data; AUDIT"),
+    _LEDGER + "GetMandates": AccessRule("the requested principal; AUDIT"),
+    _LEDGER + "GetClaims": AccessRule("the requested principal; AUDIT"),
+    _LEDGER + "GetCards": AccessRule("any active key; drafts: their owner, AUDIT"),
+    _LEDGER + "ListCards": AccessRule("any active key; drafts: their owner, AUDIT"),
+    _LEDGER + "ListPrices": AccessRule("any active key; drafts: their owner, AUDIT"),
+    _LEDGER + "GetNames": AccessRule("any active key"),
+    _LEDGER + "ListNames": AccessRule("any active key"),
+    _LEDGER + "GetDisputes": AccessRule("the requested principal; AUDIT"),
+    _LEDGER + "GetGrants": AccessRule("the requested principal; AUDIT"),
+    _LEDGER + "GetEnvelope": AccessRule("the signer's principal; AUDIT"),
+    _LEDGER + "ListRecords": AccessRule("the account's owner; AUDIT"),
+    _LEDGER + "Watch": AccessRule("the account's owner; AUDIT"),
+    _LEDGER + "GetStatus": AccessRule(
+        "anybody; with the digest: any active key", TokenRequirement.ON_DEMAND
+    ),
     _LEDGER + "GetCheckpoint": _ANYBODY,
     _LEDGER + "GetMembers": _ANYBODY,
-    _LEDGER + "GetReceipt": Rule("the account's owner; AUDIT"),
-    _LEDGER + "ListReads": Rule("OPERATE; AUDIT"),
-    _LEDGER + "ListOperatorActs": Rule("OPERATE; AUDIT"),
-    _LEDGER + "GetOrders": Rule("OPERATE; AUDIT"),
-    _LEDGER + "OfferCertificates": Rule(
-        "anybody; validated against approved proposals and CAs", Token.NONE
+    _LEDGER + "GetReceipt": AccessRule("the account's owner; AUDIT"),
+    _LEDGER + "ListReads": AccessRule("OPERATE; AUDIT"),
+    _LEDGER + "ListOperatorActs": AccessRule("OPERATE; AUDIT"),
+    _LEDGER + "GetOrders": AccessRule("OPERATE; AUDIT"),
+    _LEDGER + "OfferCertificates": AccessRule(
+        "anybody; validated against approved proposals and CAs", TokenRequirement.NONE
     ),
-    _LEDGER + "NameLost": Rule("anybody; authorized by the signatures in the request", Token.NONE),
-    _LEDGER + "GetBlocks": Rule("AUDIT", Token.REQUIRED),
-    _MONITORING + "GetHealth": Rule("anybody; with details: OPERATE, AUDIT", Token.ON_DEMAND),
-    _MONITORING + "ReportBackup": Rule("AUDIT"),
+    _LEDGER + "NameLost": AccessRule(
+        "anybody; authorized by the signatures in the request", TokenRequirement.NONE
+    ),
+    _LEDGER + "GetBlocks": AccessRule("AUDIT", TokenRequirement.REQUIRED),
+    _MONITORING + "GetHealth": AccessRule(
+        "anybody; with details: OPERATE, AUDIT", TokenRequirement.ON_DEMAND
+    ),
+    _MONITORING + "ReportBackup": AccessRule("AUDIT"),
     _PEER + "Bulk": _PINNED_PEERS,
     _PEER + "Control": _PINNED_PEERS,
     _PEER + "Entry": _PINNED_PEERS,
     _PEER + "Vitals": _PINNED_PEERS,
-    _PEER + "Recover": Rule(
+    _PEER + "Recover": AccessRule(
         "members that have lost their disks; authorized by operators' signatures",
-        Token.NONE,
+        TokenRequirement.NONE,
     ),
     _HEALTH + "Check": _ANYBODY,
     _HEALTH + "List": _ANYBODY,
@@ -146,7 +156,7 @@ class Reader:
 
 
 @dataclass(frozen=True, slots=True)
-class Sight:
+class ReaderView:
     """A view of the state, filtered to the rows that one reader may see."""
 
     kernel: Kernel
@@ -161,7 +171,7 @@ class Sight:
             DeniedError: The key's scope does not allow reading this table.
             ValueError: `keys` is not valid for this table.
         """
-        return self.kernel.rows(table, keys, self._whose(table), in_part=in_part)
+        return self.kernel.rows(table, keys, self._principal_filter(table), in_part=in_part)
 
     def page(
         self, table: Table, of: int, owner: bytes, after: bytes, limit: int
@@ -175,7 +185,7 @@ class Sight:
             DeniedError: The key's scope does not allow this, or another principal owns the list.
             ValueError: There is no such list, or `after` is not in it.
         """
-        whose = self._whose(table)
+        whose = self._principal_filter(table)
         if of == Table.PRINCIPAL:
             require_principal_reader(self.reader, owner)
         return self.kernel.page(table, of, owner, after, limit, whose, in_part=True)
@@ -190,7 +200,7 @@ class Sight:
         """
         return any(self.rows(Table.ACCOUNT, account))
 
-    def _whose(self, table: Table) -> PrincipalId | None:
+    def _principal_filter(self, table: Table) -> PrincipalId | None:
         """Returns the principal to filter `table` by, or None for unrestricted access.
 
         `_NOBODY` selects the rows that every key may see.
@@ -207,7 +217,7 @@ class Sight:
         return _NOBODY
 
 
-def reader_of(key: PublicKey, row: bytes | None, now_ns: int) -> Reader:
+def look_up_reader(key: PublicKey, row: bytes | None, now_ns: int) -> Reader:
     """Returns the principal and scope of a registered key that is active and not expired.
 
     Args:

@@ -54,14 +54,16 @@ class AuditedCalls:
     Attributes:
         kernel: The state, used to look up account owners.
         note: Writes an entry to the audit log. Raises AuditLogError on failure.
-        principal_of: `Reads.principal_of`.
+        principal_of: `Reads.find_principal`.
     """
 
     kernel: Kernel
     note: Callable[[AuditRead], None]
     principal_of: Callable[[bytes, int, int], bytes | None]
 
-    def saw(self, key: PublicKey, method: str, request: Message, answer: Message | None) -> None:
+    def log_call(
+        self, key: PublicKey, method: str, request: Message, answer: Message | None
+    ) -> None:
         """Logs a call, with the ids it touched.
 
         `method` is the RPC's full name. `answer` is the first response message, not yet sent, or
@@ -70,23 +72,23 @@ class AuditedCalls:
         Raises:
             AuditLogError: The call could not be logged, so the response must not be sent.
         """
-        ids, has_more = self._concerned(request, answer)
+        ids, has_more = self._accessed_ids(request, answer)
         self.note(
             AuditRead(
                 time.time_ns(),
                 key,
                 method.rpartition("/")[2],
-                " ".join(_words(request))[:MAX_ASKED_CHARACTERS],
+                " ".join(_format_fields(request))[:MAX_ASKED_CHARACTERS],
                 b"".join(ids),
                 has_more,
                 answer is not None,
             )
         )
 
-    def _concerned(self, request: Message, answer: Message | None) -> tuple[list[bytes], bool]:
+    def _accessed_ids(self, request: Message, answer: Message | None) -> tuple[list[bytes], bool]:
         """Returns the ids that a call touched, and whether the list was truncated."""
-        behind = list(self._behind(request, answer))
-        named = dict.fromkeys((*_ids_in(request), *behind))
+        behind = list(self._ids_in_response(request, answer))
+        named = dict.fromkeys((*_ids_in_request(request), *behind))
         named.pop(_NOBODY, None)
         ids = list(islice(named, MAX_CONCERNED_IDS))
         accounts = AccountRow.split(self.kernel.rows(Table.ACCOUNT, b"".join(ids)))
@@ -96,26 +98,26 @@ class AuditedCalls:
         has_more = (
             max(len(named), len(found)) > MAX_CONCERNED_IDS
             or len(behind) >= _SEARCHED_IDS
-            or _is_long(answer)
+            or _exceeds_scan_limit(answer)
         )
         return list(islice(found, MAX_CONCERNED_IDS)), has_more
 
-    def _behind(self, request: Message, answer: Message | None) -> Iterator[bytes]:
+    def _ids_in_response(self, request: Message, answer: Message | None) -> Iterator[bytes]:
         """Yields the accounts and principals that appear in a response."""
         if isinstance(answer, pb.GetHoldsResponse | pb.GetChannelsResponse | pb.GetRowsResponse):
             table = getattr(request, "table", None) or _TABLE[type(answer)]
-            yield from each_id(self.kernel.concerned(table, answer.rows, _SEARCHED_IDS))
+            yield from split_ids(self.kernel.concerned(table, answer.rows, _SEARCHED_IDS))
         elif isinstance(answer, pb.GetNettingResponse):
             yield from (row[_MEMBER] for row in MemberRow.split(answer.members))
         elif isinstance(answer, pb.GetEnvelopeResponse) and answer.envelope:
             envelope = Envelope.parse(answer.envelope)
             yield self.principal_of(answer.envelope, answer.first_sequence, answer.code) or _NOBODY
-            yield from _accounts_of(envelope)
+            yield from _envelope_accounts(envelope)
             for effect in decode_effects(answer.effects[: MAX_SEARCHED_RECORDS * EFFECT_BYTES]):
                 yield from (effect.debit_account, effect.credit_account)
 
 
-def _is_long(answer: Message | None) -> bool:
+def _exceeds_scan_limit(answer: Message | None) -> bool:
     """Returns whether a response has more records or effects than are scanned for ids."""
     return isinstance(answer, pb.GetEnvelopeResponse) and (
         len(answer.envelope) > ENVELOPE_PREFIX_BYTES + MAX_SEARCHED_RECORDS * RECORD_BYTES
@@ -123,7 +125,7 @@ def _is_long(answer: Message | None) -> bool:
     )
 
 
-def _accounts_of(envelope: Envelope) -> Iterator[bytes]:
+def _envelope_accounts(envelope: Envelope) -> Iterator[bytes]:
     """Yields the accounts that an envelope's first `MAX_SEARCHED_RECORDS` records refer to."""
     for head in islice(envelope.heads(), MAX_SEARCHED_RECORDS):
         try:
@@ -133,27 +135,27 @@ def _accounts_of(envelope: Envelope) -> Iterator[bytes]:
         yield from (getattr(record, name) for name in getattr(record, "ACCOUNTS", ()))
 
 
-def _ids_in(request: Message) -> Iterator[bytes]:
+def _ids_in_request(request: Message) -> Iterator[bytes]:
     for field, value in request.ListFields():
         if field.name in _LEFT_OUT:
             continue
         if isinstance(value, Message):
-            yield from _ids_in(value)
+            yield from _ids_in_request(value)
         elif isinstance(value, bytes) and field.name != _PUBLIC_KEY and len(value) % ID_BYTES == 0:
-            yield from each_id(value)
+            yield from split_ids(value)
 
 
-def each_id(ids: bytes) -> Iterator[bytes]:
+def split_ids(ids: bytes) -> Iterator[bytes]:
     return (ids[start : start + ID_BYTES] for start in range(0, len(ids), ID_BYTES))
 
 
-def _words(request: Message) -> Iterator[str]:
+def _format_fields(request: Message) -> Iterator[str]:
     """Yields a request's fields as `name=value` strings for the audit log."""
     for field, value in request.ListFields():
         if field.name in _LEFT_OUT:
             continue
         if isinstance(value, Message):
-            yield from _words(value)
+            yield from _format_fields(value)
         elif value is True:
             yield field.name
         elif field.name in _OF_TABLES and value in set(Table):
@@ -161,12 +163,12 @@ def _words(request: Message) -> Iterator[str]:
         elif field.name == _PUBLIC_KEY:
             yield f"{field.name}={value.hex()}"
         else:
-            yield f"{field.name}={_text(value)}"
+            yield f"{field.name}={_format_value(value)}"
 
 
-def _text(value: object) -> str:
+def _format_value(value: object) -> str:
     if isinstance(value, bytes):
-        ids = [each.hex() for each in islice(each_id(value), _TOLD_IDS)]
+        ids = [each.hex() for each in islice(split_ids(value), _TOLD_IDS)]
         more = -(-len(value) // ID_BYTES) - len(ids)
         return ",".join(ids) + (f" and {more:,} more" if more else "")
     if isinstance(value, str | int):

@@ -33,7 +33,7 @@ from tallystick_ledger.errors import TokenError
 from tallystick_ledger.ids import LedgerId, PublicKey
 from tallystick_ledger.signing.read_token import METADATA_KEY, ReadToken, signed_bytes
 from tallystick_ledger.state_rows import Table
-from tallystick_node.clients.access import RULES, Reader, Token, reader_of
+from tallystick_node.clients.access import RULES, Reader, TokenRequirement, look_up_reader
 from tallystick_node.clients.audited_calls import AuditedCalls
 from tallystick_node.errors import (
     AuditLogError,
@@ -43,7 +43,7 @@ from tallystick_node.errors import (
 )
 from tallystick_node.fatal_errors import is_failure
 from tallystick_node.limits import MAX_READ_REQUEST_BYTES
-from tallystick_node.writing.verify import signature_holds
+from tallystick_node.writing.verify import signature_is_valid
 
 _HINT: Final = (
     "sign this call with a registered key, and send the read token in the gRPC metadata "
@@ -78,7 +78,7 @@ class Caller:
     _key: PublicKey | None = None
     _reader: Reader | None = None
 
-    def prove(self) -> PublicKey:
+    def verify_token(self) -> PublicKey:
         """Verifies the call's read token, once, and returns the key that signed it.
 
         Checks only the token's bytes and expiry, not the state.
@@ -105,7 +105,7 @@ class Caller:
             UnauthenticatedError: The token is invalid, or the key is unregistered, revoked or
                 expired.
         """
-        self._reader = self.authenticator.reader(self.prove())
+        self._reader = self.authenticator.reader(self.verify_token())
         return self._reader
 
     def auditor(self) -> PublicKey | None:
@@ -148,7 +148,7 @@ class Authenticator:
             # Released SDKs look for "token is not good" to tell this from a revoked key.
             raise UnauthenticatedError(f"the read token is not good: {error}") from error
         signed = signed_bytes(self.ledger_id, parsed.key, method, request, parsed.expires_at_ns)
-        if not signature_holds(parsed.key, signed, parsed.signature):
+        if not signature_is_valid(parsed.key, signed, parsed.signature):
             raise UnauthenticatedError(
                 "the read token is not good: the signature does not match its key, this method, "
                 "these request bytes and this ledger"
@@ -159,7 +159,7 @@ class Authenticator:
         """Looks up a key, raising UnauthenticatedError if unknown, revoked or expired."""
         # Log time stands still while the ledger is idle, but keys must still expire.
         now_ns = max(self.log_time_ns(), self.clock_ns())
-        return reader_of(key, self.kernel.row(Table.KEY, key), now_ns)
+        return look_up_reader(key, self.kernel.row(Table.KEY, key), now_ns)
 
     def unary(
         self,
@@ -178,12 +178,12 @@ class Authenticator:
             try:
                 caller = self._admit(method, raw, context, rule.token)
                 request = await _decode(request_type, raw, context)
-                with self._witnessed(method, request, caller) as leaves:
+                with self._audit_logging(method, request, caller) as leaves:
                     answer = await work(request, caller, context)
                     leaves(answer)
                     return answer
             except BaseException as error:  # noqa: BLE001 - includes Rust panics
-                await self._fail(error, context)
+                await self._abort_with_error(error, context)
 
         return grpc.unary_unary_rpc_method_handler(handle, response_serializer=_encode)
 
@@ -200,16 +200,16 @@ class Authenticator:
             try:
                 caller = self._admit(method, raw, context, rule.token)
                 request = await _decode(request_type, raw, context)
-                with self._witnessed(method, request, caller) as leaves:
+                with self._audit_logging(method, request, caller) as leaves:
                     async for part in work(request, caller, context):
                         leaves(part)
                         yield part
             except BaseException as error:  # noqa: BLE001 - includes Rust panics
-                await self._fail(error, context)
+                await self._abort_with_error(error, context)
 
         return grpc.unary_stream_rpc_method_handler(handle, response_serializer=_encode)
 
-    async def _fail(self, error: BaseException, context: RawContext) -> NoReturn:
+    async def _abort_with_error(self, error: BaseException, context: RawContext) -> NoReturn:
         """Ends a call with the status for `error`, unless it was aborted or cancelled already."""
         if isinstance(error, aio.BaseError) or not is_failure(error):
             raise error
@@ -221,7 +221,7 @@ class Authenticator:
         await abort(context, grpc.StatusCode.UNAVAILABLE, message)
 
     @contextmanager
-    def _witnessed(
+    def _audit_logging(
         self, method: str, request: Message, caller: Caller
     ) -> Iterator[Callable[[Message], None]]:
         """Yields a callback that writes the call to the audit log, at most once.
@@ -238,7 +238,7 @@ class Authenticator:
             is_noted = True
             key = caller.auditor()
             if key is not None:
-                self.witness.saw(key, method, request, answer)
+                self.witness.log_call(key, method, request, answer)
 
         try:
             yield note
@@ -247,10 +247,12 @@ class Authenticator:
                 note(None)
             raise
 
-    def _admit(self, method: str, raw: bytes, context: RawContext, token: Token) -> Caller:
+    def _admit(
+        self, method: str, raw: bytes, context: RawContext, token: TokenRequirement
+    ) -> Caller:
         caller = Caller(self, method, raw, context)
-        if token is Token.REQUIRED and len(raw) <= MAX_READ_REQUEST_BYTES:
-            caller.prove()
+        if token is TokenRequirement.REQUIRED and len(raw) <= MAX_READ_REQUEST_BYTES:
+            caller.verify_token()
         return caller
 
 

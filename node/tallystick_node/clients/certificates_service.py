@@ -10,7 +10,7 @@ import grpc
 
 from tallystick_node.clients.authentication import Caller, RawContext, abort
 from tallystick_node.clients.read_service import ReadService, Work
-from tallystick_node.fair_queue import host_of
+from tallystick_node.fair_queue import parse_host
 from tallystick_node.limits import MAX_CERTIFICATE_BYTES, MAX_OFFERED_CERTIFICATES
 from tallystick_node.peers.certificate_updates import CertificateUpdates
 from tallystick_node.reading.proofs import Proofs
@@ -48,8 +48,8 @@ class CertificatesService(ReadService):
             )
             await abort(context, grpc.StatusCode.INVALID_ARGUMENT, why)
         try:
-            named, host = self.named(), host_of(context.peer())
-            taken = await self.proofs.run(host, lambda: self.offers.take(offered, named))
+            named, host = self.named(), parse_host(context.peer())
+            taken = await self.proofs.run(host, lambda: self.offers.install(offered, named))
         except OSError as error:
             await abort(
                 context, grpc.StatusCode.UNAVAILABLE, f"failed to save the certificates: {error}"

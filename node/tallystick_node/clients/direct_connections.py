@@ -26,7 +26,7 @@ from typing import Final
 
 import structlog
 
-from tallystick_node.fair_queue import Room
+from tallystick_node.fair_queue import SharedCapacity
 from tallystick_node.limits import (
     HANDSHAKE_TIMEOUT_MS,
     MAX_CONNECTION_AGE_MS,
@@ -37,11 +37,11 @@ from tallystick_node.limits import (
     STREAM_WINDOW,
 )
 from tallystick_node.listener import Listener
-from tallystick_node.peers.certificates import LinkCertificates
+from tallystick_node.peers.certificates import TlsContexts
 from tallystick_node.peers.direct_connections import DirectConnection, keep_alive
 from tallystick_node.peers.identity import NodeIdentity
-from tallystick_node.peers.tls import secure
-from tallystick_node.process_setup import client_links
+from tallystick_node.peers.tls import start_tls
+from tallystick_node.process_setup import max_direct_connections
 from tallystick_node.writing.pipeline import Pipeline
 from tallystick_node.writing.submission import Submission
 from tallystick_proto.transport.wire import (
@@ -68,10 +68,10 @@ class DirectConnections:
     def __init__(self, identity: NodeIdentity, pipeline: Pipeline) -> None:
         self._identity = identity
         self._pipeline = pipeline
-        self._listener = Listener(self._take)
-        self._room = Room(client_links(), client_links())
+        self._listener = Listener(self._accept)
+        self._room = SharedCapacity(max_direct_connections(), max_direct_connections())
         self._tasks: set[asyncio.Task[None]] = set()
-        self._clients: set[_Client] = set()
+        self._clients: set[_ClientConnection] = set()
         self._handshakes = ThreadPoolExecutor(max_workers=1, thread_name_prefix="client links")
 
     @property
@@ -85,7 +85,7 @@ class DirectConnections:
         Raises:
             OSError: The address is in use or is not local.
         """
-        self._certificates = LinkCertificates(self._identity)
+        self._certificates = TlsContexts(self._identity)
         self.port = self._listener.open(address)
         _log.info("listening for direct client connections", address=address, port=self.port)
 
@@ -94,7 +94,7 @@ class DirectConnections:
         self.port = 0
         self._listener.close()
         for client in tuple(self._clients):
-            client.retire()
+            client.close_gracefully()
         if self._tasks:
             await asyncio.wait(self._tasks, timeout=STOP_GRACE_S)
         for task in self._tasks:
@@ -102,45 +102,45 @@ class DirectConnections:
         await asyncio.gather(*self._tasks, return_exceptions=True)
         self._handshakes.shutdown(wait=False, cancel_futures=True)
 
-    def _take(self, connection: socket.socket, host: str) -> None:
+    def _accept(self, connection: socket.socket, host: str) -> None:
         try:
             port = connection.getpeername()[1]
         except OSError:  # the client has already disconnected
             connection.close()
             return
         name = f"ipv6:[{host}]:{port}" if ":" in host else f"ipv4:{host}:{port}"
-        if not self._room.take(name, 1):
+        if not self._room.try_acquire(name, 1):
             connection.close()
             return
         task = asyncio.get_running_loop().create_task(self._serve(connection, name))
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
-        task.add_done_callback(lambda _: self._room.give_back(name, 1))
+        task.add_done_callback(lambda _: self._room.release(name, 1))
 
     async def _serve(self, connection: socket.socket, name: str) -> None:
-        client = _Client(self._pipeline, name)
+        client = _ClientConnection(self._pipeline, name)
         try:
             async with asyncio.timeout(HANDSHAKE_TIMEOUT_MS / _MS):
                 keep_alive(connection)
-                context = self._certificates.serving()
-                await secure(connection, client.link, context, handshakes=self._handshakes)
+                context = self._certificates.for_clients()
+                await start_tls(connection, client.link, context, handshakes=self._handshakes)
         except OSError as error:  # includes ssl.SSLError and TimeoutError
             _log.debug("failed to open a direct client connection", why=str(error))
             connection.close()
             return
         self._clients.add(client)
         try:
-            await client.until_over()
+            await client.wait_closed()
         finally:
             self._clients.discard(client)
             client.end()
 
 
-class _Client:
+class _ClientConnection:
     """One client's direct TLS connection. Responses are sent in request order."""
 
     def __init__(self, pipeline: Pipeline, name: str) -> None:
-        self.link = DirectConnection(self._take, MAX_LINK_MESSAGE_BYTES)
+        self.link = DirectConnection(self._on_message, MAX_LINK_MESSAGE_BYTES)
         self._pipeline = pipeline
         self._name = name
         self._unanswered: deque[Submission | SubmitResponse] = deque()
@@ -149,7 +149,7 @@ class _Client:
         self._window = STREAM_WINDOW
         self._taken = 0
 
-    async def until_over(self) -> None:
+    async def wait_closed(self) -> None:
         """Waits until the connection closes, stalls or has been idle for too long."""
         loop = asyncio.get_running_loop()
         opened_s = heard_s = loop.time()
@@ -163,14 +163,14 @@ class _Client:
                 return
             before = now
             if now_s - opened_s > MAX_CONNECTION_AGE_MS / _MS:
-                self.retire()
+                self.close_gracefully()
             if now_s - heard_s > STREAM_IDLE_S:
                 return
 
-    def retire(self) -> None:
+    def close_gracefully(self) -> None:
         """Stops accepting requests and closes once pending responses have been sent."""
         self._window = 0
-        self._answer()
+        self._flush_and_resume()
 
     def end(self) -> None:
         """Closes the connection and marks its pending submissions as abandoned."""
@@ -181,25 +181,25 @@ class _Client:
         self._unanswered.clear()
         self._waiting.clear()
 
-    def _take(self, message: bytes) -> None:
+    def _on_message(self, message: bytes) -> None:
         self._taken += 1
         self._waiting.append(message)
-        self._go_on()
+        self._submit_queued()
 
-    def _go_on(self) -> None:
+    def _submit_queued(self) -> None:
         """Submits queued messages up to the in-flight limit, and applies backpressure.
 
         Also stops after a rejected message, to yield to other connections.
         """
         while self._waiting and len(self._unanswered) < self._window and not self._is_refusing:
-            if self._pipeline.is_barred(self._name):
+            if self._pipeline.is_blocked(self._name):
                 self.end()
                 return
-            taken = self._pipeline.take(self._waiting.popleft(), self._name, fast_path=True)
+            taken = self._pipeline.enqueue(self._waiting.popleft(), self._name, fast_path=True)
             self._unanswered.append(taken)
             if isinstance(taken, Submission):
                 taken.on_executed = self._send_early
-                taken.reply.add_done_callback(self._answer)
+                taken.reply.add_done_callback(self._flush_and_resume)
             else:
                 self._is_refusing = True
                 asyncio.get_running_loop().call_soon(self._refuse)
@@ -210,28 +210,28 @@ class _Client:
 
     def _refuse(self) -> None:
         self._is_refusing = False
-        self._answer()
+        self._flush_and_resume()
 
-    def _answer(self, _: object = None) -> None:
+    def _flush_and_resume(self, _: object = None) -> None:
         """Sends finished responses, then resumes reading or closes the connection."""
-        self._send_answers()
+        self._send_responses()
         is_over = not (self._window or self._unanswered)
         if is_over or self.link.waiting_bytes > MAX_UNTAKEN_BYTES:
             self.end()
         else:
-            self._go_on()
+            self._submit_queued()
 
     def _send_early(self) -> None:
         """Sends finished responses as soon as a block is applied. On an error, logs it and closes
         the connection instead of raising.
         """
         try:
-            self._send_answers()
+            self._send_responses()
         except Exception:  # noqa: BLE001 - it is logged, and costs only this link
             _log.exception("failed to respond on a direct client connection")
             self.end()
 
-    def _send_answers(self) -> None:
+    def _send_responses(self) -> None:
         """Sends responses in request order, up to the first unfinished one."""
         while self._unanswered:
             first = self._unanswered[0]

@@ -44,8 +44,8 @@ from tallystick_node.limits import (
     REQUEST_TIMEOUT_S,
     RETRY_AFTER_MS,
 )
-from tallystick_node.process_setup import client_connections
-from tallystick_node.writing.responses import refuse_whole
+from tallystick_node.process_setup import max_client_connections
+from tallystick_node.writing.responses import reject_message
 from tallystick_proto.transport.wire import SUBMIT_METHOD, SubmitResponse, WireError
 
 Handler: TypeAlias = "grpc.RpcMethodHandler[Any, Any]"
@@ -59,14 +59,14 @@ PUSHBACK_KEY: Final = "grpc-retry-pushback-ms"
 _CONNECTIONS_OPTION: Final = "grpc.max_allowed_incoming_connections"
 
 
-def client_server(
+def create_client_server(
     connections: ConnectionTable, on_refused: OnRefused = lambda _: None
 ) -> aio.Server:
     """Creates the client-facing gRPC server, with call and connection limits.
 
     `connections` is shared with the pipeline, which reports invalid signatures to it.
     """
-    options = dict(CLIENT_SERVER_OPTIONS) | {_CONNECTIONS_OPTION: client_connections()}
+    options = dict(CLIENT_SERVER_OPTIONS) | {_CONNECTIONS_OPTION: max_client_connections()}
     return aio.server(
         interceptors=(CallLimits(connections, on_refused),),
         options=tuple(options.items()),
@@ -98,11 +98,11 @@ class CallLimits(aio.ServerInterceptor):
             handler = await continuation(handler_call_details)
             if handler is None or method not in RULES:
                 return None
-            wrapped = self._wrapped(handler, answers=method == SUBMIT_METHOD)
+            wrapped = self._wrap_with_limits(handler, answers=method == SUBMIT_METHOD)
             self._wrapped_handlers[method] = wrapped
         return wrapped
 
-    def _wrapped(self, handler: Handler, *, answers: bool) -> Handler:
+    def _wrap_with_limits(self, handler: Handler, *, answers: bool) -> Handler:
         reading, writing = handler.request_streaming, handler.response_streaming
         kinds = (
             handler.unary_unary,
@@ -111,15 +111,15 @@ class CallLimits(aio.ServerInterceptor):
             handler.stream_stream,
         )
         work = cast("Work", next(each for each in kinds if each is not None))
-        decode = None if reading else handler.request_deserializer or _as_it_is
+        decode = None if reading else handler.request_deserializer or _pass_through
 
         async def run(requests: object, context: Context) -> Any:  # noqa: ANN401 - the handler's
             connection = context.peer()
-            if not self._connections.enter(connection):
+            if not self._connections.begin_call(connection):
                 self._on_refused(grpc.StatusCode.RESOURCE_EXHAUSTED)
-                return await self._turn_away(context, decode if answers else None)
+                return await self._reject_call(context, decode if answers else None)
             try:
-                await self._hold_up(connection, context)
+                await self._reject_if_blocked(connection, context)
                 request = requests if decode is None else decode(await _read(context))
                 outcome = work(request, context)
                 if not inspect.isasyncgen(outcome):
@@ -133,7 +133,7 @@ class CallLimits(aio.ServerInterceptor):
                 self._on_refused(grpc.StatusCode.INVALID_ARGUMENT)
                 await context.abort(grpc.StatusCode.INVALID_ARGUMENT, f"malformed request: {error}")
             finally:
-                self._connections.leave(connection)
+                self._connections.end_call(connection)
 
         make: Callable[..., Handler] = (
             grpc.stream_stream_rpc_method_handler
@@ -146,7 +146,7 @@ class CallLimits(aio.ServerInterceptor):
             response_serializer=handler.response_serializer,
         )
 
-    async def _turn_away(
+    async def _reject_call(
         self, context: Context, decode: Callable[[bytes], bytes] | None
     ) -> SubmitResponse:
         """Rejects a call over the limit, with OVERLOADED for Submit or else a gRPC error.
@@ -162,14 +162,14 @@ class CallLimits(aio.ServerInterceptor):
             )
         self._turned_away += 1
         try:
-            return refuse_whole(decode(await _read(context)), Code.OVERLOADED)
+            return reject_message(decode(await _read(context)), Code.OVERLOADED)
         except WireError as error:
             await abort(context, grpc.StatusCode.INVALID_ARGUMENT, f"malformed request: {error}")
         finally:
             self._turned_away -= 1
 
-    async def _hold_up(self, connection: str, context: Context) -> None:
-        if self._connections.is_barred(connection):
+    async def _reject_if_blocked(self, connection: str, context: Context) -> None:
+        if self._connections.is_blocked(connection):
             await asyncio.sleep(BARRED_DELAY_S)
             await context.abort(
                 grpc.StatusCode.PERMISSION_DENIED,
@@ -209,5 +209,5 @@ async def write(context: Context, response: object) -> None:
         )
 
 
-def _as_it_is(request: bytes) -> bytes:
+def _pass_through(request: bytes) -> bytes:
     return request

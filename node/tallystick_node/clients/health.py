@@ -21,13 +21,13 @@ from tallystick_node.clients.grpc_server import Context
 from tallystick_node.consensus.replica import Replica
 from tallystick_node.directory_sync import replace_file
 from tallystick_node.errors import NodeError
-from tallystick_node.fatal_errors import fatal_if_died
+from tallystick_node.fatal_errors import exit_if_task_failed
 from tallystick_node.limits import READY_CHECK_S, READY_TIMEOUT_S
 from tallystick_node.metrics import NodeMetrics
 from tallystick_node.peers.certificates import ca_seconds_left, seconds_left
 from tallystick_node.peers.identity import KEY_FILE, NodeIdentity
 from tallystick_node.reading.reads import Reads
-from tallystick_node.storage.disk_space import DiskSpace, Fill
+from tallystick_node.storage.disk_space import DiskSpace, UsageLevel
 from tallystick_proto.transport import wire
 from tallystick_proto.v1 import monitoring_pb2 as pb
 
@@ -97,10 +97,10 @@ class Health(health.aio.HealthServicer):
         self._loop = asyncio.get_running_loop()
         self._checking: asyncio.Task[None] | None = None
         self._is_ready = self._is_stopping = False
-        watch = metrics.watch
+        watch = metrics.register_gauge
         watch("ready", "1 if the node votes and is up to date", lambda: self._is_ready)
         watch("next_sequence", "Sequence number of the next record", lambda: reads.next_sequence)
-        watch("disk_low", "1 while the disk is nearly full", lambda: disk.fill >= Fill.LOW)
+        watch("disk_low", "1 while the disk is nearly full", lambda: disk.fill >= UsageLevel.LOW)
         watch(
             "certificate_seconds_left",
             "Seconds until the node's TLS certificate expires",
@@ -130,18 +130,18 @@ class Health(health.aio.HealthServicer):
         """Makes the node unready permanently, and ends the background checks."""
         self._is_ready, self._is_stopping = False, True
         if self._checking is not None:
-            self._checking.remove_done_callback(fatal_if_died)
+            self._checking.remove_done_callback(exit_if_task_failed)
             self._checking.cancel()
 
-    def keep_checking(self) -> None:
+    def start_checks(self) -> None:
         """Starts the background checks, unless they are running."""
         if self._checking is None and not self._is_stopping:
             self._checking = asyncio.create_task(self._check_forever(), name="readiness")
-            self._checking.add_done_callback(fatal_if_died)
+            self._checking.add_done_callback(exit_if_task_failed)
 
     async def check(self) -> str:
         """Returns why the node is not ready, or an empty string if it is."""
-        reason = self._obstacle() or await self._confirm()
+        reason = self._not_ready_reason() or await self._confirm_readiness()
         self._is_ready = not reason
         return reason
 
@@ -170,7 +170,7 @@ class Health(health.aio.HealthServicer):
             await super().Watch(request, context)
             return
         # The base class writes under a lock, so one watcher that does not read would block checks.
-        self.keep_checking()
+        self.start_checks()
         sent = None
         while True:
             if sent is not self._is_ready:
@@ -183,25 +183,25 @@ class Health(health.aio.HealthServicer):
         return pb.HealthDetails(
             alarms=self._replica.recent_alarms(),
             disk_free_bytes=self._disk.free_bytes,
-            disk_low=self._disk.fill >= Fill.LOW,
-            disk_full=self._disk.fill >= Fill.FULL,
+            disk_low=self._disk.fill >= UsageLevel.LOW,
+            disk_full=self._disk.fill >= UsageLevel.FULL,
             certificate_left_s=int(seconds_left(self._identity)),
             ca_left_s=int(ca_seconds_left(self._identity)),
             backup_age_s=self.last_backup.age_s,
-            silent_peers=[peer for peer in peers if not self._replica.fitness.answers(peer)],
+            silent_peers=[peer for peer in peers if not self._replica.fitness.is_responsive(peer)],
         )
 
-    def _obstacle(self) -> str:
+    def _not_ready_reason(self) -> str:
         """Returns a reason for not being ready that is known without asking the other nodes."""
         if self._is_stopping:
             return _STOPPING
         if self._identity.raft_id not in self.membership().voters:
             return "it is not a voter"
-        if not self._replica.fitness.is_original():
+        if not self._replica.fitness.is_known_current():
             return "its directory is new or a copy, so it does not vote until it has caught up"
         return "" if self._replica.leader_id else "it knows no leader"
 
-    async def _confirm(self) -> str:
+    async def _confirm_readiness(self) -> str:
         reason = "no majority has confirmed its leader"
         try:
             async with asyncio.timeout(READY_TIMEOUT_S):
@@ -210,7 +210,7 @@ class Health(health.aio.HealthServicer):
                 await self._reads.wait_for_index(index, READY_TIMEOUT_S)
         except (TimeoutError, NodeError):
             return reason
-        return self._obstacle()
+        return self._not_ready_reason()
 
     async def _check_forever(self) -> None:
         while True:

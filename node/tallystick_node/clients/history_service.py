@@ -28,9 +28,14 @@ from tallystick_node.limits import (
     WATCH_INTERVAL_S,
     WATCH_PROGRESS_S,
 )
-from tallystick_node.reading.history_pages import BadPageTokenError, HistoryReads, Listing, Page
+from tallystick_node.reading.history_pages import (
+    BadPageTokenError,
+    HistoryQuery,
+    HistoryReads,
+    Page,
+)
 from tallystick_node.reading.reads import ReadTimeoutError
-from tallystick_node.reading.shared_threads import Places
+from tallystick_node.reading.shared_threads import SlotPool
 from tallystick_proto.v1 import ledger_pb2 as pb
 
 _MAX_KINDS: Final = 64
@@ -40,7 +45,7 @@ _INVALID: Final = grpc.StatusCode.INVALID_ARGUMENT
 @dataclass(frozen=True, kw_only=True)
 class HistoryService(ReadService):
     history: HistoryReads
-    _watches: Places = field(default_factory=Places, init=False)
+    _watches: SlotPool = field(default_factory=SlotPool, init=False)
 
     def methods(self) -> dict[str, Work]:
         return {"ListRecords": self.list_records, "Watch": self.watch}
@@ -48,7 +53,7 @@ class HistoryService(ReadService):
     async def list_records(
         self, request: pb.ListRecordsRequest, caller: Caller, context: RawContext
     ) -> pb.ListRecordsResponse:
-        listing = await _listing(request, not request.oldest_first, context)
+        listing = await _parse_query(request, not request.oldest_first, context)
         limit = request.page_size or DEFAULT_PAGE_RECORDS
         if limit > MAX_PAGE_RECORDS:
             await abort(
@@ -69,7 +74,7 @@ class HistoryService(ReadService):
             high = min(position, end)
         elif position is not None:
             low = position
-        page = await self._page(caller, listing, (low, high), limit)
+        page = await self._read_page(caller, listing, (low, high), limit)
         token = b"" if page.position is None else listing.token(page.position)
         return pb.ListRecordsResponse(
             records=page.records,
@@ -83,10 +88,10 @@ class HistoryService(ReadService):
         self, request: pb.WatchRequest, caller: Caller, context: RawContext
     ) -> AsyncIterator[pb.WatchResponse]:
         """Streams an account's records from a sequence number on, as they are applied."""
-        listing = await _listing(request, False, context)
+        listing = await _parse_query(request, False, context)
         reader = caller.reader()
         access.require_account_reader(reader)
-        if not self._watches.take(reader.principal, MAX_WATCHES):
+        if not self._watches.try_acquire(reader.principal, MAX_WATCHES):
             await abort(
                 context,
                 grpc.StatusCode.RESOURCE_EXHAUSTED,
@@ -98,7 +103,7 @@ class HistoryService(ReadService):
             loop = asyncio.get_running_loop()
             while True:
                 end = self.reads.next_sequence
-                page = await self._page(caller, listing, (position, end), MAX_PAGE_RECORDS)
+                page = await self._read_page(caller, listing, (position, end), MAX_PAGE_RECORDS)
                 is_all = page.position is None
                 position = max(position, end) if page.position is None else page.position
                 if page.records or loop.time() - told_s >= WATCH_PROGRESS_S:
@@ -111,17 +116,17 @@ class HistoryService(ReadService):
                     )
                 if is_all:
                     await asyncio.sleep(WATCH_INTERVAL_S)
-                    await self._wait_beyond(end)
+                    await self._wait_for_record(end)
         finally:
-            self._watches.give_back(reader.principal)
+            self._watches.release(reader.principal)
 
-    async def _wait_beyond(self, end: int) -> None:
+    async def _wait_for_record(self, end: int) -> None:
         """Waits up to `WATCH_PROGRESS_S` for the record `end` to be applied."""
         with suppress(ReadTimeoutError):
             await self.reads.wait_for_sequence(end, WATCH_PROGRESS_S)
 
-    async def _page(
-        self, caller: Caller, listing: Listing, within: tuple[int, int], limit: int
+    async def _read_page(
+        self, caller: Caller, listing: HistoryQuery, within: tuple[int, int], limit: int
     ) -> Page:
         """Returns a page of history, or an empty page if the account is not visible.
 
@@ -129,15 +134,15 @@ class HistoryService(ReadService):
             UnauthenticatedError, DeniedError: The caller may not read any account.
         """
         reader = caller.reader()
-        if not access.Sight(self.kernel, reader).has_account(listing.account):
+        if not access.ReaderView(self.kernel, reader).has_account(listing.account):
             return Page()
         return await self.history.page(listing, *within, limit, reader.principal)
 
 
-async def _listing(
+async def _parse_query(
     request: pb.ListRecordsRequest | pb.WatchRequest, newest_first: bool, context: RawContext
-) -> Listing:
-    """Validates a request's account and filter and returns them as a `Listing`."""
+) -> HistoryQuery:
+    """Validates a request's account and filter and returns them as a `HistoryQuery`."""
     wanted = request.filter
     outcome = wanted.outcome
     refusal = None
@@ -159,7 +164,7 @@ async def _listing(
         refusal = "invalid filter: an error code cannot be combined with the outcome EXECUTED"
     if refusal is not None:
         await abort(context, _INVALID, refusal)
-    return Listing(
+    return HistoryQuery(
         request.account,
         newest_first,
         frozenset(wanted.kinds),

@@ -28,7 +28,7 @@ from tallystick_node.clients.grpc_server import write
 from tallystick_node.clients.read_service import ReadService, Work, envelope_message, wait_for_state
 from tallystick_node.limits import STREAM_IDLE_S, STREAM_WINDOW
 from tallystick_node.reading.reads import FoundEnvelope
-from tallystick_node.reading.shared_threads import SharedThreads
+from tallystick_node.reading.shared_threads import FairThreadPool
 from tallystick_node.reading.state_digest import StateDigests, StatusSource
 from tallystick_node.writing.pipeline import Pipeline
 from tallystick_proto.transport import wire
@@ -52,7 +52,7 @@ class LedgerService(ReadService):
     status: StatusSource
     max_lifetime_ns: int
     digests: StateDigests
-    lookups: SharedThreads
+    lookups: FairThreadPool
     nodes: Callable[[], bytes]
 
     def methods(self) -> dict[str, Work]:
@@ -76,21 +76,21 @@ class LedgerService(ReadService):
         window: asyncio.Queue[asyncio.Task[wire.SubmitResponse] | None] = asyncio.Queue(
             STREAM_WINDOW
         )
-        writer = asyncio.create_task(self._write_answers(window, context))
+        writer = asyncio.create_task(self._write_responses(window, context))
         no_message: WireError | None = None
         try:
             try:
                 while (message := await self._next_message(context)) is not None:
-                    if self.pipeline.is_barred(connection):
+                    if self.pipeline.is_blocked(connection):
                         break
                     answer = asyncio.create_task(self.pipeline.submit(message, connection))
                     if window.full() or writer.done():
-                        await self._until(writer, window.put(answer))
+                        await self._await_while_writing(writer, window.put(answer))
                     else:
                         window.put_nowait(answer)
             except WireError as error:
                 message, no_message = None, error
-            await self._until(writer, window.put(None))
+            await self._await_while_writing(writer, window.put(None))
             await writer
         finally:
             writer.cancel()
@@ -114,14 +114,16 @@ class LedgerService(ReadService):
         return message if isinstance(message, bytes) else None
 
     @staticmethod
-    async def _write_answers(
+    async def _write_responses(
         window: asyncio.Queue[asyncio.Task[wire.SubmitResponse] | None], context: SubmitContext
     ) -> None:
         while (task := await window.get()) is not None:
             await write(context, await task)
 
     @staticmethod
-    async def _until(writer: asyncio.Task[None], step: Coroutine[Any, Any, None]) -> None:
+    async def _await_while_writing(
+        writer: asyncio.Task[None], step: Coroutine[Any, Any, None]
+    ) -> None:
         """Awaits `step`, but cancels it if the `writer` task finishes first."""
         task = asyncio.ensure_future(step)
         await asyncio.wait((task, writer), return_when=asyncio.FIRST_COMPLETED)
@@ -193,13 +195,13 @@ class LedgerService(ReadService):
                 found = self.reads.find_first_by_id(key.envelope_id)
         if found is None:
             return None, None
-        return found, self.reads.principal_of(found.envelope, found.first_sequence, found.code)
+        return found, self.reads.find_principal(found.envelope, found.first_sequence, found.code)
 
     async def get_status(
         self, request: pb.GetStatusRequest, caller: Caller, context: RawContext
     ) -> pb.GetStatusResponse:
         if request.with_state_digest:
-            caller.prove()
+            caller.verify_token()
         if request.linearizable:
             await wait_for_state(self.reads, pb.ReadOptions(), context)
         if not request.with_state_digest:

@@ -15,7 +15,7 @@ from tallystick_node.clients.authentication import Caller, RawContext, abort
 from tallystick_node.clients.read_service import ReadService, Work
 from tallystick_node.errors import DamagedLogError
 from tallystick_node.limits import MAX_PAGE_BYTES
-from tallystick_node.reading.shared_threads import SharedThreads
+from tallystick_node.reading.shared_threads import FairThreadPool
 from tallystick_node.storage import Store
 from tallystick_proto.v1 import ledger_pb2 as pb
 
@@ -23,7 +23,7 @@ from tallystick_proto.v1 import ledger_pb2 as pb
 @dataclass(frozen=True, kw_only=True)
 class LogService(ReadService):
     store: Store
-    lookups: SharedThreads
+    lookups: FairThreadPool
 
     def methods(self) -> dict[str, Work]:
         return {"GetBlocks": self.get_blocks}
@@ -44,14 +44,14 @@ class LogService(ReadService):
         if first >= end:
             return pb.GetBlocksResponse(next_sequence=end)
         try:
-            return await self.lookups.run(reader.principal, lambda: self._page(first, end))
+            return await self.lookups.run(reader.principal, lambda: self._read_page(first, end))
         except DamagedLogError as error:
             self.authenticator.on_failure(error)
             await abort(
                 context, grpc.StatusCode.DATA_LOSS, "this part of the log is corrupt on this node"
             )
 
-    def _page(self, first: int, end: int) -> pb.GetBlocksResponse:
+    def _read_page(self, first: int, end: int) -> pb.GetBlocksResponse:
         answer, size_bytes = pb.GetBlocksResponse(next_sequence=end), 0
         index = self.store.index_of_sequence(first)
         last = self.store.index_of_sequence(end - 1)

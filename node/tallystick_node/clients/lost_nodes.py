@@ -20,7 +20,7 @@ from tallystick_ledger.limits import KEY_BYTES, MAX_U16, SIGNATURE_BYTES
 from tallystick_ledger.records import Scope
 from tallystick_ledger.records.upgrade import lost_bytes
 from tallystick_ledger.state_rows import KeyRow, KeyStatus, Table
-from tallystick_node.writing.verify import signature_holds
+from tallystick_node.writing.verify import signature_is_valid
 
 _APPROVAL_BYTES: Final = KEY_BYTES + SIGNATURE_BYTES
 
@@ -34,7 +34,7 @@ class LostNodes:
     raft_id: int
     _named: dict[int, frozenset[int]] = field(default_factory=dict)
 
-    def of(self, version: int) -> frozenset[int]:
+    def for_version(self, version: int) -> frozenset[int]:
         """Returns the nodes that an upgrade to rules `version` need not wait for."""
         return self._named.get(version, frozenset())
 
@@ -59,22 +59,25 @@ class LostNodes:
             return "the rules version is out of range, or an approval has an invalid length"
         message = lost_bytes(self.ledger_id, version, lost)
         found = {each[:KEY_BYTES]: each[KEY_BYTES:] for each in approvals}
-        signers, quorum = {_operator(kernel, key) for key in found}, kernel.status().operator_quorum
+        signers, quorum = (
+            {_find_active_operator(kernel, key) for key in found},
+            kernel.status().operator_quorum,
+        )
         if len(signers) < quorum:
             return f"not enough approvals: {quorum} operators must sign"
         if None in signers or not all(
-            signature_holds(key, message, signature) for key, signature in found.items()
+            signature_is_valid(key, message, signature) for key, signature in found.items()
         ):
             return (
                 "invalid approval: it is not from an active operator, or was not signed for "
                 "these nodes"
             )
         # A union, so that replaying an older declaration revokes nothing.
-        self._named[version] = self.of(version) | lost
+        self._named[version] = self.for_version(version) | lost
         return ""
 
 
-def _operator(kernel: Kernel, key: bytes) -> PrincipalId | None:
+def _find_active_operator(kernel: Kernel, key: bytes) -> PrincipalId | None:
     """Returns the principal of an active operator key, or None for any other key."""
     found = kernel.row(Table.KEY, key)
     row = None if found is None else KeyRow.decode(found)

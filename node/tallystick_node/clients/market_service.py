@@ -12,7 +12,7 @@ import grpc
 
 from tallystick_ledger.limits import ID_BYTES
 from tallystick_ledger.state_rows import CardRow, PriceLineRow, Table
-from tallystick_node.clients.access import Sight
+from tallystick_node.clients.access import ReaderView
 from tallystick_node.clients.authentication import Caller, RawContext, abort
 from tallystick_node.clients.read_service import ReadService, Work, check_ids, wait_for_state
 from tallystick_node.limits import (
@@ -55,7 +55,7 @@ class MarketService(ReadService):
         await check_ids(request.ids, MAX_READ_IDS, context)
         ids = [request.ids[at : at + ID_BYTES] for at in range(0, len(request.ids), ID_BYTES)]
 
-        def read(sight: Sight) -> list[bytes]:
+        def read(sight: ReaderView) -> list[bytes]:
             return CardRow.split(sight.rows(Table.CARD, request.ids))
 
         def with_pruned() -> list[bytes]:
@@ -74,7 +74,7 @@ class MarketService(ReadService):
             await _check_optional_id(each, context)
         limit = await _page_size(request.page_size, context)
 
-        def read(sight: Sight) -> bytes:
+        def read(sight: ReaderView) -> bytes:
             return self.kernel.card_list(
                 request.page_token or _BEFORE_ALL,
                 limit,
@@ -102,7 +102,7 @@ class MarketService(ReadService):
                 f"invalid page size: expected at most {MAX_READ_LINES} lines per page",
             )
 
-        def read(sight: Sight) -> bytes:
+        def read(sight: ReaderView) -> bytes:
             if not any(sight.rows(Table.CARD, request.card)):
                 return b""
             model = request.model or None

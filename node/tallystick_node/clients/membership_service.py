@@ -8,7 +8,7 @@ from dataclasses import dataclass
 
 from tallystick_node.clients.authentication import Caller, RawContext
 from tallystick_node.clients.read_service import ReadService, Work
-from tallystick_node.fair_queue import host_of
+from tallystick_node.fair_queue import parse_host
 from tallystick_node.reading.membership_proofs import MembershipProofs
 from tallystick_proto.v1 import ledger_pb2 as pb
 
@@ -25,11 +25,11 @@ class MembershipService(ReadService):
     ) -> pb.GetMembersResponse:
         """Returns a page of membership proofs, with node addresses and certificates."""
         del caller
-        host = host_of(context.peer())
+        host = parse_host(context.peer())
         page = await self.steps.proofs.run(host, lambda: self.steps.page(request.behind))
         return pb.GetMembersResponse(
             steps=page,
-            step_count=len(self.steps.store.proved_steps),
+            step_count=len(self.steps.store.proved_changes),
             addresses=self.steps.addresses,
             certificates=self.steps.certificates,
         )

@@ -25,9 +25,9 @@ from tallystick_node.limits import (
     MAX_PAGE_READS,
 )
 from tallystick_node.reading.audit_log import AuditLog
-from tallystick_node.reading.shared_threads import SharedThreads
+from tallystick_node.reading.shared_threads import FairThreadPool
 from tallystick_node.storage import Store
-from tallystick_node.storage.audit_log import Wanted
+from tallystick_node.storage.audit_log import AuditLogQuery
 from tallystick_proto.v1 import ledger_pb2 as pb
 
 _log = structlog.get_logger(__name__)
@@ -39,7 +39,7 @@ _NOBODY: Final = bytes(ID_BYTES)
 class OperatorService(ReadService):
     trail: AuditLog
     store: Store
-    lookups: SharedThreads
+    lookups: FairThreadPool
     raft_id: int
     lost_nodes: LostNodes
 
@@ -68,7 +68,7 @@ class OperatorService(ReadService):
             )
         access.require_operator_or_auditor(caller.reader())
         page = await self.trail.page(
-            Wanted(
+            AuditLogQuery(
                 about=request.about,
                 key=request.key,
                 since_ns=request.since_ns,
@@ -108,9 +108,13 @@ class OperatorService(ReadService):
         reader = caller.reader()
         access.require_operator_or_auditor(reader)
         end = self.reads.next_sequence
-        return await self.lookups.run(reader.principal, lambda: self._acts(request, end))
+        return await self.lookups.run(
+            reader.principal, lambda: self._read_operator_envelopes(request, end)
+        )
 
-    def _acts(self, request: pb.ListOperatorActsRequest, end: int) -> pb.ListOperatorActsResponse:
+    def _read_operator_envelopes(
+        self, request: pb.ListOperatorActsRequest, end: int
+    ) -> pb.ListOperatorActsResponse:
         """Reads one page of operators' envelopes, ending early at the page's byte limit."""
         low, high, limit = 1, end, request.page_size or MAX_PAGE_ACTS
         if request.behind and request.oldest_first:
@@ -139,9 +143,9 @@ class OperatorService(ReadService):
         await wait_for_state(self.reads, request.options, context)
         reader = caller.reader()
         access.require_operator_or_auditor(reader)
-        return await self.lookups.run(reader.principal, self._orders)
+        return await self.lookups.run(reader.principal, self._read_proposals)
 
-    def _orders(self) -> pb.GetOrdersResponse:
+    def _read_proposals(self) -> pb.GetOrdersResponse:
         """Reads the pending proposals' records from the log, as the state has only hashes."""
         answer = pb.GetOrdersResponse(
             next_sequence=self.reads.next_sequence,

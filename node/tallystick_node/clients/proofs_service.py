@@ -14,11 +14,11 @@ import grpc
 
 from tallystick_ledger.limits import ID_BYTES
 from tallystick_ledger.proofs.checkpoints import Checkpoint
-from tallystick_node.clients.access import Sight
+from tallystick_node.clients.access import ReaderView
 from tallystick_node.clients.authentication import Caller, RawContext, abort
 from tallystick_node.clients.read_service import ReadService, Work, wait_for_state
-from tallystick_node.fair_queue import host_of
-from tallystick_node.reading.history_pages import HistoryReads, Listing, shows_record
+from tallystick_node.fair_queue import parse_host
+from tallystick_node.reading.history_pages import HistoryQuery, HistoryReads, shows_record
 from tallystick_node.reading.membership_proofs import MembershipProofs
 from tallystick_node.reading.proofs import NoSuchTreeError, NotReachedError, Proofs
 from tallystick_proto.v1 import ledger_pb2 as pb
@@ -42,16 +42,16 @@ class ProofService(ReadService):
     ) -> pb.GetCheckpointResponse:
         """Returns a signed checkpoint, with a consistency proof if requested."""
         del caller
-        host = host_of(context.peer())
+        host = parse_host(context.peer())
         if request.size and request.old_size > request.size:
             await abort(context, _INVALID, "old_size must not be larger than size")
-        note = await _proved(self.proofs.checkpoint(request.size, host), context)
+        note = await _await_proof(self.proofs.checkpoint(request.size, host), context)
         consistency = b""
         if request.old_size:
             size = Checkpoint.parse(note.text).size
             if request.old_size <= size:
                 proof = self.proofs.consistency(request.old_size, size, host)
-                consistency = await _proved(proof, context)
+                consistency = await _await_proof(proof, context)
             elif not self.restorations:  # after a restoration, the log may once have been longer
                 await abort(
                     context,
@@ -72,11 +72,11 @@ class ProofService(ReadService):
             await abort(context, _INVALID, "invalid account id: expected 16 bytes")
         await wait_for_state(self.reads, request.options, context)
         reader = caller.reader()
-        if not Sight(self.kernel, reader).has_account(account):
+        if not ReaderView(self.kernel, reader).has_account(account):
             return pb.GetReceiptResponse()
         if not 0 < sequence < self.reads.next_sequence:
             return pb.GetReceiptResponse()
-        listing = Listing(account, newest_first=False)
+        listing = HistoryQuery(account, newest_first=False)
         party = reader.principal
         page = await self.history.page(listing, sequence, sequence + 1, 1, party)
         if not shows_record(page):
@@ -84,14 +84,14 @@ class ProofService(ReadService):
         found = await self.proofs.run(party, lambda: self.reads.find(sequence))
         if found is None:
             return pb.GetReceiptResponse()
-        receipt = await _proved(self.proofs.receipt(found, sequence, account, party), context)
+        receipt = await _await_proof(self.proofs.receipt(found, sequence, account, party), context)
         receipt = receipt.with_checkpoint(
             await self.steps.with_genesis_signatures(receipt.checkpoint)
         )
         return pb.GetReceiptResponse(receipt=receipt.encode().encode())
 
 
-async def _proved(work: Awaitable[_Proof], context: RawContext) -> _Proof:
+async def _await_proof(work: Awaitable[_Proof], context: RawContext) -> _Proof:
     """Awaits a proof and maps its errors to gRPC status codes."""
     try:
         return await work

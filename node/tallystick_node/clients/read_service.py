@@ -10,7 +10,7 @@ from google.protobuf.message_factory import GetMessageClass
 from tallystick_core import Kernel
 
 from tallystick_ledger.limits import ID_BYTES
-from tallystick_node.clients.access import Sight
+from tallystick_node.clients.access import ReaderView
 from tallystick_node.clients.authentication import (
     Authenticator,
     Caller,
@@ -60,7 +60,7 @@ class ReadService:
         caller: Caller,
         context: RawContext,
         row_count: int,
-        read: Callable[[Sight], Answer],
+        read: Callable[[ReaderView], Answer],
     ) -> tuple[Answer, int]:
         """Runs `read` on a consistent state; returns its result and the next sequence number.
 
@@ -70,7 +70,7 @@ class ReadService:
         return await self.reads.read_consistently(
             caller.reader().principal,
             row_count,
-            lambda: read(Sight(self.kernel, caller.reader())),
+            lambda: read(ReaderView(self.kernel, caller.reader())),
         )
 
 

@@ -33,12 +33,12 @@ _NAMES: Final = (
 )
 
 
-def offer_reflection(server: aio.Server) -> None:
+def enable_reflection(server: aio.Server) -> None:
     servicer = reflection.aio.ReflectionServicer(_NAMES)
 
     async def info(requests: object, context: RawContext) -> AsyncIterator[bytes]:
         del requests  # read through the context instead, which allows a timeout
-        answers = servicer.ServerReflectionInfo(_requests(context), context)
+        answers = servicer.ServerReflectionInfo(_read_requests(context), context)
         # An async generator, despite its type annotation.
         async for answer in cast("AsyncIterable[ServerReflectionResponse]", answers):
             yield answer.SerializeToString()
@@ -53,7 +53,7 @@ def offer_reflection(server: aio.Server) -> None:
     )
 
 
-async def _requests(context: RawContext) -> AsyncIterator[ServerReflectionRequest]:
+async def _read_requests(context: RawContext) -> AsyncIterator[ServerReflectionRequest]:
     """Yields reflection requests, aborting if one is too large or too slow.
 
     Raises:

@@ -24,8 +24,8 @@ from tallystick_ledger.state_rows import (
     ZoneRow,
 )
 from tallystick_node.clients import access
-from tallystick_node.clients.access import Sight
-from tallystick_node.clients.audited_calls import each_id
+from tallystick_node.clients.access import ReaderView
+from tallystick_node.clients.audited_calls import split_ids
 from tallystick_node.clients.authentication import Caller, RawContext, abort
 from tallystick_node.clients.read_service import ReadService, Work, check_ids
 from tallystick_node.limits import (
@@ -84,7 +84,7 @@ class RowService(ReadService):
                 f"too many rows requested: expected at most {MAX_PAGE_RECORDS} per call",
             )
 
-        def read(sight: Sight) -> tuple[bytes, bytes]:
+        def read(sight: ReaderView) -> tuple[bytes, bytes]:
             if request.keys:
                 return sight.rows(row.TABLE, request.keys, in_part=True), b""
             owner, limit = request.id, request.limit or MAX_PAGE_RECORDS
@@ -103,7 +103,7 @@ class RowService(ReadService):
         """Returns holds by id, with their terms if requested."""
         await check_ids(request.ids, MAX_READ_IDS, context)
 
-        def read(sight: Sight) -> tuple[bytes, bytes]:
+        def read(sight: ReaderView) -> tuple[bytes, bytes]:
             terms = sight.rows(Table.TERMS, request.ids) if request.with_terms else b""
             return sight.rows(Table.HOLD, request.ids), terms
 
@@ -120,11 +120,11 @@ class RowService(ReadService):
         if len(request.principal) != ID_BYTES:
             await abort(context, _INVALID, "missing or invalid principal id: expected 16 bytes")
 
-        def read(sight: Sight) -> bytes:
-            return all_of(sight, Table.KEY, request.principal)
+        def read(sight: ReaderView) -> bytes:
+            return read_all_rows(sight, Table.KEY, request.principal)
 
         rows, before = await self.read(request.options, caller, context, MAX_READ_ROWS, read)
-        keys = sorted(map(KeyRow.decode, KeyRow.split(rows)), key=_age)
+        keys = sorted(map(KeyRow.decode, KeyRow.split(rows)), key=_age_sort_key)
         return pb.GetKeysResponse(rows=b"".join(row.encode() for row in keys), next_sequence=before)
 
     async def get_limits(
@@ -137,15 +137,15 @@ class RowService(ReadService):
             why = f"invalid zones: expected at most {MAX_READ_ZONES} ids of 16 bytes each"
             await abort(context, _INVALID, why)
 
-        def read(sight: Sight) -> tuple[bytes, bytes, bytes]:
+        def read(sight: ReaderView) -> tuple[bytes, bytes, bytes]:
             rows = recovery = b""
             if request.principal:
                 recovery = sight.rows(Table.RECOVERY, request.principal)
                 if access.may_read_limits(sight.reader, request.principal):
-                    rows = all_of(sight, Table.LIMIT, request.principal)
+                    rows = read_all_rows(sight, Table.LIMIT, request.principal)
             zone = LimitRow.LAYOUT.slice_of("zone")
             named = [row[zone] for row in LimitRow.split(rows)]
-            wanted = b"".join(dict.fromkeys([*each_id(request.zones), *named]))
+            wanted = b"".join(dict.fromkeys([*split_ids(request.zones), *named]))
             zones = ZoneRow.split(sight.rows(Table.ZONE, wanted))
             found = b"".join(zone for zone in zones if any(zone))
             return rows, recovery if any(recovery) else b"", found
@@ -162,7 +162,7 @@ class RowService(ReadService):
         if (len(request.unit), len(request.account) or ID_BYTES) != (ID_BYTES, ID_BYTES):
             await abort(context, _INVALID, "invalid id: expected 16 bytes")
 
-        def read(sight: Sight) -> list[bytes] | None:
+        def read(sight: ReaderView) -> list[bytes] | None:
             access.require_account_reader(sight.reader)
             principal = None if sight.reader.is_auditor else sight.reader.principal
             return self.kernel.netting(request.unit, principal, request.account or None)
@@ -181,12 +181,15 @@ class RowService(ReadService):
             "GetLimits": self.get_limits,
             "GetNetting": self.get_netting,
         }
-        for read, tables in ((self._by_ids, _BY_IDS), (self._of_principal, _OF_PRINCIPAL)):
+        for read, tables in (
+            (self._read_by_ids, _BY_IDS),
+            (self._read_by_principal, _OF_PRINCIPAL),
+        ):
             for name, table in tables.items():
                 found[name] = partial(read, table, getattr(pb, f"{name}Response"))
         return found
 
-    async def _by_ids(
+    async def _read_by_ids(
         self,
         table: Table,
         response: Callable[..., Message],
@@ -201,7 +204,7 @@ class RowService(ReadService):
         )
         return response(rows=rows, next_sequence=before)
 
-    async def _of_principal(
+    async def _read_by_principal(
         self,
         table: Table,
         response: Callable[..., Message],
@@ -223,14 +226,14 @@ class RowService(ReadService):
             )
         limit = request.limit or most
 
-        def page(sight: Sight) -> bytes:
+        def page(sight: ReaderView) -> bytes:
             rows, _ = sight.page(table, Table.PRINCIPAL, request.principal, after, limit)
-            return self._with_accounts(rows) if table is Table.GRANT else rows
+            return self._append_account_rows(rows) if table is Table.GRANT else rows
 
         rows, before = await self.read(request.options, caller, context, limit, page)
         return response(rows=rows, next_sequence=before)
 
-    def _with_accounts(self, grants: bytes) -> bytes:
+    def _append_account_rows(self, grants: bytes) -> bytes:
         """Returns each grant row followed by its account row.
 
         The account has the grant's id. Like the grant, it is shown to both parties.
@@ -241,7 +244,7 @@ class RowService(ReadService):
         return b"".join(part for both in zip(rows, accounts, strict=True) for part in both)
 
 
-def all_of(sight: Sight, table: Table, principal: bytes) -> bytes:
+def read_all_rows(sight: ReaderView, table: Table, principal: bytes) -> bytes:
     """Returns all of a principal's rows in `table`, across all pages.
 
     Use only for tables in which the ledger bounds the rows per principal.
@@ -253,5 +256,5 @@ def all_of(sight: Sight, table: Table, principal: bytes) -> bytes:
     return rows
 
 
-def _age(key: KeyRow) -> tuple[int, bytes]:
+def _age_sort_key(key: KeyRow) -> tuple[int, bytes]:
     return key.registered_at, key.key

@@ -66,7 +66,7 @@ class Commit:
 
 
 @dataclass(frozen=True, slots=True)
-class Fetch:
+class FetchEntries:
     """Action: read entries [low, high) from disk for `peer`, then call `fetched`.
 
     Read at most `max_bytes`, but at least one entry. Other peers may be waiting for them too.
@@ -91,7 +91,7 @@ class BlockJob:
 
 
 @dataclass(frozen=True, slots=True)
-class Check:
+class CheckBlocks:
     """Action: validate blocks off the event loop, then call `checked`. Checks must run in the order
     of their `ticket` numbers.
     """
@@ -102,8 +102,8 @@ class Check:
 
 @dataclass(frozen=True, slots=True)
 class BadBlock:
-    """The first block of a `Check` that failed validation. Its `code` is below 64, the range for
-    rejections before the log.
+    """The first block of a `CheckBlocks` that failed validation. Its `code` is below 64, the range
+    for rejections before the log.
     """
 
     job: BlockJob
@@ -120,7 +120,7 @@ class ReadReady:
 
 
 @dataclass(frozen=True, slots=True)
-class Changed:
+class RoleChanged:
     role: Role
     term: int
     leader_id: int
@@ -162,7 +162,7 @@ class Alarm:
 
 
 @dataclass(frozen=True, slots=True)
-class Refused:
+class FrameRejected:
     """Action: count a frame that no correct peer would send, and close its stream."""
 
     peer: int
@@ -171,5 +171,14 @@ class Refused:
 
 
 Action = (
-    Send | Persist | Commit | Fetch | Check | ReadReady | Changed | MayPropose | Alarm | Refused
+    Send
+    | Persist
+    | Commit
+    | FetchEntries
+    | CheckBlocks
+    | ReadReady
+    | RoleChanged
+    | MayPropose
+    | Alarm
+    | FrameRejected
 )

@@ -8,7 +8,7 @@ from typing import Final
 
 import structlog
 
-from tallystick_node.consensus.actions import Alarm, AlarmKind, BadBlock, Refused
+from tallystick_node.consensus.actions import Alarm, AlarmKind, BadBlock, FrameRejected
 from tallystick_node.consensus.invalid_block_evidence import write_evidence
 from tallystick_node.limits import ALARM_LOG_INTERVAL_S, LASTING_ALARM_S, RECENT_ALARM_S
 from tallystick_node.metrics import ReplicaMetrics
@@ -53,10 +53,10 @@ class Alarms:
 
     def alarm(self, alarm: Alarm) -> None:
         self._metrics.alarms.labels(alarm.kind.value).inc()
-        self._say(alarm.kind.value, alarm.peer, alarm.detail)
+        self._log_rate_limited(alarm.kind.value, alarm.peer, alarm.detail)
         bad, now_ns = alarm.evidence, self._clock_ns()
         if bad is not None:
-            self._off_loop(lambda: self._keep(alarm, bad, now_ns))
+            self._off_loop(lambda: self._save_evidence(alarm, bad, now_ns))
 
     def request_failed(self, error: BaseException) -> None:
         """Raises an alarm for an error that failed a client's request, and says where it arose."""
@@ -64,21 +64,21 @@ class Alarms:
         place = "".join(f" ({Path(each.filename).name}:{each.lineno})" for each in frames)
         self.alarm(Alarm(AlarmKind.FAILED_REQUEST, 0, 0, f"{type(error).__name__}: {error}{place}"))
 
-    def refused(self, frame: Refused) -> None:
+    def on_frame_rejected(self, frame: FrameRejected) -> None:
         """Counts a rejected frame and logs it at a limited rate."""
         self._metrics.refused_frames.labels(frame.reason).inc()
         now_s, about = time.monotonic(), (frame.reason, frame.peer)
         said_s = self._refused_s.get(about)
         if said_s is None or now_s - said_s >= LASTING_ALARM_S:  # the sender keeps retrying
             self._refused_s[about] = now_s
-            self._say("refused frame", frame.peer, f"{frame.reason}: {frame.detail}")
+            self._log_rate_limited("refused frame", frame.peer, f"{frame.reason}: {frame.detail}")
 
     def recent(self) -> list[str]:
         """Returns the kinds of alarm in the last `RECENT_ALARM_S`, including rejected frames."""
         since_s = time.monotonic() - RECENT_ALARM_S
         return sorted({kind for (kind, _), at_s in self._logged_s.items() if at_s >= since_s})
 
-    def _keep(self, alarm: Alarm, bad: BadBlock, now_ns: int) -> None:
+    def _save_evidence(self, alarm: Alarm, bad: BadBlock, now_ns: int) -> None:
         try:
             path = write_evidence(self._directory, alarm, bad, now_ns)
         except OSError as error:
@@ -86,7 +86,7 @@ class Alarms:
         else:
             _log.error("evidence against a leader", path=str(path), peer=alarm.peer)
 
-    def _say(self, kind: str, peer: int, detail: str) -> None:
+    def _log_rate_limited(self, kind: str, peer: int, detail: str) -> None:
         now_s = time.monotonic()
         logged_s = self._logged_s.get((kind, peer))
         if logged_s is None or now_s - logged_s >= ALARM_LOG_INTERVAL_S:

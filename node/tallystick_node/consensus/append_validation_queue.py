@@ -36,8 +36,8 @@ from typing import Final, Protocol
 
 from tallystick_core import FrameInfo, RaftCore, RaftFrameError, RaftMessageType
 
-from tallystick_node.consensus.actions import BlockJob, Check
-from tallystick_node.consensus.block_continuity import BlockPlace, Chain, ChainTip, block_place
+from tallystick_node.consensus.actions import BlockJob, CheckBlocks
+from tallystick_node.consensus.block_continuity import BlockPosition, Chain, ChainTip, parse_block
 
 Entry = tuple[int, int, int, bytes]
 """A log entry as (index, term, entry type, payload), as in `FrameInfo.entries`."""
@@ -55,7 +55,7 @@ class TermLookup(Protocol):
 
 
 @dataclass(slots=True)
-class Append:
+class QueuedAppend:
     """A queued AppendEntries message and the progress of its validation.
 
     Attributes:
@@ -74,7 +74,7 @@ class Append:
     frame: FrameInfo
     size_bytes: int
     entries: list[Entry]
-    places: list[BlockPlace | None]
+    places: list[BlockPosition | None]
     arrived_ns: int
     latest_ns: int
     first_checked: int = 0
@@ -95,21 +95,21 @@ class FutureBlock:
 
 
 @dataclass(slots=True)
-class _Queue:
-    appends: deque[Append] = field(default_factory=deque)
+class _PeerQueue:
+    appends: deque[QueuedAppend] = field(default_factory=deque)
     size_bytes: int = 0
     distrusted_term: int = 0
 
 
-class Inbox:
+class AppendQueue:
     """Per-peer queues of AppendEntries messages that await block validation."""
 
     def __init__(self, chain: Chain, terms: TermLookup) -> None:
         self._chain = chain
         self._terms = terms
-        self._queues = defaultdict[int, _Queue](_Queue)
+        self._queues = defaultdict[int, _PeerQueue](_PeerQueue)
         self._last_ticket = _NO_TICKET
-        self._tickets: dict[int, tuple[int, Append]] = {}
+        self._tickets: dict[int, tuple[int, QueuedAppend]] = {}
 
     # -- queue state ------------------------------------------------------------------------------
 
@@ -153,37 +153,37 @@ class Inbox:
         if said != (RaftMessageType.APPEND, leader, term, 1, chain.last):
             return None
         index, _, _, block = frame.entries[0]
-        place = block_place(block)
+        place = parse_block(block)
         if place is None or place.timestamp_ns > latest_ns:
             return None
         follows = self._in_log(chain.last, frame.log_term)
         return frame if follows and passes(BlockJob(index, block, chain.tip)) else None
 
-    def add(self, peer: int, append: Append) -> Check | FutureBlock | None:
+    def add(self, peer: int, append: QueuedAppend) -> CheckBlocks | FutureBlock | None:
         """Queues a message and returns the validation that it needs, if any."""
-        base = self._base(append) or self._promised_base(peer, append)
-        found = self._prepare(peer, append, base)
+        base = self._find_base_tip(append) or self._queued_base_tip(peer, append)
+        found = self._create_jobs(peer, append, base)
         if not isinstance(found, FutureBlock):
             queue = self._queues[peer]
             queue.appends.append(append)
             queue.size_bytes += append.size_bytes
         return found
 
-    def checked(self, ticket: int) -> None:
+    def on_validated(self, ticket: int) -> None:
         known = self._tickets.pop(ticket, None)
         if known is not None:
             append = known[1]
             append.ticket = _NO_TICKET
             append.ready = True
 
-    def origin(self, ticket: int) -> tuple[int, int] | None:
+    def ticket_sender(self, ticket: int) -> tuple[int, int] | None:
         """Returns the peer and term of the message being validated under a ticket number, or None
         if the message was dropped.
         """
         known = self._tickets.get(ticket)
         return (known[0], known[1].frame.term) if known else None
 
-    def next(self, peer: int) -> Append | Check | FutureBlock | None:
+    def next(self, peer: int) -> QueuedAppend | CheckBlocks | FutureBlock | None:
         """Returns the peer's next validated message, or the validation request that it still needs.
 
         Call again after each step, until it returns None.
@@ -195,9 +195,9 @@ class Inbox:
         if append.ticket != _NO_TICKET:
             return None
         found = None
-        if not self._may_step(append):
-            found = self._prepare(peer, append, self._base(append))
-            if isinstance(found, Check):
+        if not self._is_fully_validated(append):
+            found = self._create_jobs(peer, append, self._find_base_tip(append))
+            if isinstance(found, CheckBlocks):
                 return found
         queue.appends.popleft()
         queue.size_bytes -= append.size_bytes
@@ -205,17 +205,17 @@ class Inbox:
 
     # -- decisions --------------------------------------------------------------------------------
 
-    def _may_step(self, append: Append) -> bool:
+    def _is_fully_validated(self, append: QueuedAppend) -> bool:
         """Returns whether every entry that Raft would append has been validated."""
-        position = self._first_new(append)
+        position = self._first_new_position(append)
         if position is None:
             return True
         if not append.ready or append.base is None or position < append.first_checked:
             return False
-        before = self._chain.link(append.entries[position][0] - 1)
+        before = self._chain.entry_at(append.entries[position][0] - 1)
         return before is not None and before.tip == self._tip_before(append, position)
 
-    def _first_new(self, append: Append) -> int | None:
+    def _first_new_position(self, append: QueuedAppend) -> int | None:
         """Returns the position of the first entry that Raft would append, or None."""
         frame = append.frame
         if frame.index < self._chain.floor or not self._in_log(frame.index, frame.log_term):
@@ -225,31 +225,31 @@ class Inbox:
                 return position
         return None
 
-    def _base(self, append: Append) -> tuple[int, ChainTip] | None:
+    def _find_base_tip(self, append: QueuedAppend) -> tuple[int, ChainTip] | None:
         """Returns the position of a message's first new entry, and the constraints (`ChainTip`)
         that its block must meet.
 
         Returns None if the log lacks the previous entry or no entry is new.
         """
-        position = self._first_new(append)
+        position = self._first_new_position(append)
         if position is None:
             return None
-        link = self._chain.link(append.entries[position][0] - 1)
+        link = self._chain.entry_at(append.entries[position][0] - 1)
         return (position, link.tip) if link else None
 
-    def _promised_base(self, peer: int, append: Append) -> tuple[int, ChainTip] | None:
+    def _queued_base_tip(self, peer: int, append: QueuedAppend) -> tuple[int, ChainTip] | None:
         """Returns the constraints on a message's first entry when the preceding entry is still
         queued and not yet in the log.
         """
         frame = append.frame
         if self._in_log(frame.index, frame.log_term):
             return None
-        tip = self._promised(peer, frame.index, frame.log_term)
+        tip = self._tip_after_queued(peer, frame.index, frame.log_term)
         return (0, tip) if tip else None
 
-    def _prepare(
-        self, peer: int, append: Append, base: tuple[int, ChainTip] | None
-    ) -> Check | FutureBlock | None:
+    def _create_jobs(
+        self, peer: int, append: QueuedAppend, base: tuple[int, ChainTip] | None
+    ) -> CheckBlocks | FutureBlock | None:
         """Checks the new blocks' timestamps and creates their validation request."""
         if base is None:
             return None
@@ -270,9 +270,9 @@ class Inbox:
         self._last_ticket += 1
         append.ticket = self._last_ticket
         self._tickets[append.ticket] = (peer, append)
-        return Check(append.ticket, tuple(jobs))
+        return CheckBlocks(append.ticket, tuple(jobs))
 
-    def _tip_before(self, append: Append, position: int) -> ChainTip | None:
+    def _tip_before(self, append: QueuedAppend, position: int) -> ChainTip | None:
         """Returns the constraints (`ChainTip`) that the entry at `position` was validated
         against.
         """
@@ -281,7 +281,7 @@ class Inbox:
             tip = place.tip if place else tip
         return tip
 
-    def _promised(self, peer: int, index: int, term: int) -> ChainTip | None:
+    def _tip_after_queued(self, peer: int, index: int, term: int) -> ChainTip | None:
         """Returns the constraints on the block after a queued entry, or None if the entry is not
         queued.
         """
@@ -296,15 +296,17 @@ class Inbox:
     def _in_log(self, index: int, term: int) -> bool:
         if index > self._chain.last:
             return False
-        link = self._chain.link(index)
+        link = self._chain.entry_at(index)
         return (link.term if link else self._terms.term_at(index)) == term
 
 
-def parse_append(frame: FrameInfo, size_bytes: int, arrived_ns: int, latest_ns: int) -> Append:
-    """Parses the block headers of an AppendEntries frame into an `Append`.
+def parse_append(
+    frame: FrameInfo, size_bytes: int, arrived_ns: int, latest_ns: int
+) -> QueuedAppend:
+    """Parses the block headers of an AppendEntries frame into a `QueuedAppend`.
 
     Payloads are copied into `bytes` objects here, exactly once.
     """
     entries = frame.entries
-    places = [block_place(entry[3]) for entry in entries]
-    return Append(frame, size_bytes, entries, places, arrived_ns, latest_ns)
+    places = [parse_block(entry[3]) for entry in entries]
+    return QueuedAppend(frame, size_bytes, entries, places, arrived_ns, latest_ns)

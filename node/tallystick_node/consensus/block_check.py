@@ -13,7 +13,7 @@ from typing import Final
 
 from tallystick_core import check_block
 
-from tallystick_node.consensus.actions import BadBlock, BlockJob, Check
+from tallystick_node.consensus.actions import BadBlock, BlockJob, CheckBlocks
 from tallystick_node.environment import Environment
 from tallystick_node.limits import SMALL_VERIFY_BYTES
 from tallystick_node.metrics import NodeMetrics
@@ -27,7 +27,7 @@ OnChecked = Callable[[int, BadBlock | None], None]
 class BlockChecker:
     """Validates blocks on a worker thread, or inline if they are small.
 
-    Call `put`, `passes` and `stop` on the event loop.
+    Call `put`, `is_valid` and `stop` on the event loop.
 
     Attributes:
         signatures_verified: Number of signatures in the blocks checked so far.
@@ -57,17 +57,17 @@ class BlockChecker:
         self.signatures_verified = 0
         self.stop = self._worker.stop
 
-    def put(self, check: Check) -> None:
+    def put(self, check: CheckBlocks) -> None:
         """Queues a validation request. The result is passed to `on_checked`."""
         size = sum(len(job.block) for job in check.jobs)
-        self._worker.put(self._answer, check, is_small=size <= SMALL_VERIFY_BYTES)
+        self._worker.put(self._validate_and_report, check, is_small=size <= SMALL_VERIFY_BYTES)
 
-    def passes(self, job: BlockJob) -> bool:
+    def is_valid(self, job: BlockJob) -> bool:
         """Validates one block synchronously and returns whether it is valid."""
         return self._check((job,)) is None
 
-    def _answer(self, check: Check) -> None:
-        self._worker.tell(self._on_checked, check.ticket, self._check(check.jobs))
+    def _validate_and_report(self, check: CheckBlocks) -> None:
+        self._worker.post_callback(self._on_checked, check.ticket, self._check(check.jobs))
 
     def _check(self, jobs: tuple[BlockJob, ...]) -> BadBlock | None:
         """Returns the first invalid block, or None if all are valid."""

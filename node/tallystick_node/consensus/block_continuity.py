@@ -34,7 +34,7 @@ class ChainTip:
     rules_version: int = 1
 
 
-class BlockPlace(NamedTuple):
+class BlockPosition(NamedTuple):
     first_sequence: int
     timestamp_ns: int
     record_count: int
@@ -48,7 +48,7 @@ class BlockPlace(NamedTuple):
             self.rules_version,
         )
 
-    def continues(self, tip: ChainTip) -> bool:
+    def follows_tip(self, tip: ChainTip) -> bool:
         """Returns whether this block has the sequence number and timestamp that `tip` requires."""
         return (
             self.first_sequence == tip.next_sequence
@@ -56,27 +56,27 @@ class BlockPlace(NamedTuple):
         )
 
 
-def block_place(payload: bytes) -> BlockPlace | None:
+def parse_block(payload: bytes) -> BlockPosition | None:
     """Parses a block header without validating it. Returns None if it is too short."""
     if len(payload) < BLOCK_HEADER_BYTES:
         return None
     _, _, rules, timestamp_ns, first_sequence, _, record_count = _HEADER.unpack_from(payload)
-    return BlockPlace(first_sequence, timestamp_ns, record_count, rules)
+    return BlockPosition(first_sequence, timestamp_ns, record_count, rules)
 
 
 def changes_members(payload: bytes) -> bool:
     """Returns whether a block proposes a membership change, which the kernel may reject."""
-    place = block_place(payload)
+    place = parse_block(payload)
     return place is not None and place.record_count == 1 and is_members_record(payload)
 
 
 def newest_rules(payloads: Iterable[bytes]) -> int | None:
     """Returns the rules version of the newest block, given `payloads` newest first, or None."""
-    places = (block_place(payload) for payload in payloads)  # Raft's internal entries are empty
+    places = (parse_block(payload) for payload in payloads)  # Raft's internal entries are empty
     return next((place.rules_version for place in places if place), None)
 
 
-class Link(NamedTuple):  # created for every entry, and a tuple is cheapest
+class ChainEntry(NamedTuple):  # created for every entry, and a tuple is cheapest
     """A log entry's term and size, and the constraints on the block that follows it."""
 
     term: int
@@ -96,13 +96,13 @@ class Chain:
     """
 
     def __init__(self, applied_index: int, applied_term: int, applied_tip: ChainTip) -> None:
-        self._links = {applied_index: Link(applied_term, applied_tip, 0)}
+        self._links = {applied_index: ChainEntry(applied_term, applied_tip, 0)}
         self.floor = self.last = applied_index
         self.tip = applied_tip
         self._changes: list[int] = []
         self.next_change = 0
 
-    def link(self, index: int) -> Link | None:
+    def entry_at(self, index: int) -> ChainEntry | None:
         return self._links.get(index)
 
     def extend(self, entries: Iterable[tuple[int, int, bytes]]) -> int:
@@ -125,14 +125,14 @@ class Chain:
                 if self.next_change and replaced in self._changes:
                     self._change(remove=replaced)
             before = self._links[index - 1].tip
-            place = block_place(payload)
+            place = parse_block(payload)
             self.last, self.tip = index, place.tip if place else before
-            self._links[index] = Link(term, self.tip, len(payload))
+            self._links[index] = ChainEntry(term, self.tip, len(payload))
             if place and place.record_count == 1 and is_members_record(payload):
                 self._change(add=index)
         return dropped_bytes
 
-    def raise_floor(self, index: int) -> None:
+    def discard_below(self, index: int) -> None:
         """Discards the data for entries below `index`, which must be applied."""
         for below in range(self.floor, min(index, self.last)):
             del self._links[below]

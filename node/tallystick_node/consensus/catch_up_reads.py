@@ -7,7 +7,7 @@ payments. Voters are served at full speed, since the quorum may need them.
 import asyncio
 from collections.abc import Callable
 
-from tallystick_node.consensus.actions import Fetch
+from tallystick_node.consensus.actions import FetchEntries
 from tallystick_node.environment import Worker
 from tallystick_node.errors import DamagedSegmentError
 from tallystick_node.limits import REPAIR_FIRST_RETRY_S
@@ -35,17 +35,17 @@ class CatchUpReader:
         self._pace = pace
         self._give = give
 
-    def fetch(self, wanted: Fetch, *, is_for_newcomer: bool) -> None:
+    def fetch(self, wanted: FetchEntries, *, is_for_newcomer: bool) -> None:
         """Queues a read of the requested entries, which are then passed to `give`."""
         self._reader.put(self._read, wanted, is_for_newcomer)
 
-    def _read(self, wanted: Fetch, is_for_newcomer: bool) -> None:
+    def _read(self, wanted: FetchEntries, is_for_newcomer: bool) -> None:
         try:
             entries = self._store.entries(wanted.low, wanted.high, wanted.max_bytes)
         except DamagedSegmentError:
-            self._reader.tell(self._postpone, wanted.low)
+            self._reader.post_callback(self._postpone, wanted.low)
         else:
-            self._reader.tell(self._send, wanted.low, entries, is_for_newcomer)
+            self._reader.post_callback(self._send, wanted.low, entries, is_for_newcomer)
 
     def _postpone(self, low: int) -> None:
         """Gives the scrubber time to repair a segment. Raft asks again after an empty result."""

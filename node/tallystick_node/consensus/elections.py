@@ -9,7 +9,7 @@ from typing import Final
 from tallystick_core import FrameInfo, RaftCore, RaftMessageType, RaftRole, RaftStatus
 
 from tallystick_node.consensus.block_continuity import Chain
-from tallystick_node.consensus.pending_writes import Writes
+from tallystick_node.consensus.pending_writes import PendingWrites
 from tallystick_node.consensus.stale_replica import LogEnd, StaleReplicaGuard
 
 MESSAGE_TYPE_OFFSET: Final = 4
@@ -44,7 +44,7 @@ class Timeouts:
 class CampaignGuard:
     """Restricts election campaigns during membership changes (guards 1 and 4 in membership.py)."""
 
-    def __init__(self, core: RaftCore, chain: Chain, writes: Writes) -> None:
+    def __init__(self, core: RaftCore, chain: Chain, writes: PendingWrites) -> None:
         self._core = core
         self._chain = chain
         self._writes = writes
@@ -56,7 +56,7 @@ class CampaignGuard:
         """
         return not 0 < self._chain.next_change <= self._writes.commit_index
 
-    def heed(self, role: RaftRole) -> None:
+    def on_committed(self, role: RaftRole) -> None:
         """Stops campaigning when a membership change is committed."""
         change = self._chain.next_change
         if self._heeded < change <= self._writes.commit_index:
@@ -70,7 +70,7 @@ class CampaignGuard:
         self._core.step_down()
 
 
-def successor_of(status: RaftStatus, avoid: int = 0) -> int:
+def pick_successor(status: RaftStatus, avoid: int = 0) -> int:
     """Returns the most up-to-date active voter to transfer leadership to, or 0.
 
     `status` must be the leader's, or the result is 0. The node `avoid` is never chosen.
@@ -86,7 +86,7 @@ def successor_of(status: RaftStatus, avoid: int = 0) -> int:
     return -max(ranked)[2] if ranked else 0
 
 
-def may_hear(doubt: StaleReplicaGuard, frame: FrameInfo, log_end: LogEnd) -> bool:
+def may_process(doubt: StaleReplicaGuard, frame: FrameInfo, log_end: LogEnd) -> bool:
     """Returns whether a possibly stale replica may safely process a Raft message.
 
     `log_end` is the term and index of this node's last entry.
@@ -95,9 +95,9 @@ def may_hear(doubt: StaleReplicaGuard, frame: FrameInfo, log_end: LogEnd) -> boo
     if frame.msg_type == RaftMessageType.REQUEST_PRE_VOTE:  # a pre-vote is not binding
         return doubt.has_caught_up(asked)
     if frame.msg_type == RaftMessageType.REQUEST_VOTE:
-        return doubt.allows(frame.term, asked)
+        return doubt.may_vote(frame.term, asked)
     if frame.msg_type == RaftMessageType.TIMEOUT_NOW:
-        return doubt.allows(frame.term + 1, log_end)
+        return doubt.may_vote(frame.term + 1, log_end)
     return frame.msg_type not in LEADER_MESSAGES or doubt.may_follow(frame.term)
 
 
@@ -108,4 +108,4 @@ def suppressed_while_stale(doubt: StaleReplicaGuard, term: int, log_end: LogEnd)
     """
     if not doubt.has_caught_up(log_end):
         return PRE_VOTE | _VOTE
-    return _NOTHING if doubt.allows(term, log_end) else _VOTE
+    return _NOTHING if doubt.may_vote(term, log_end) else _VOTE

@@ -33,13 +33,13 @@ from tallystick_ledger.limits import MAX_ID_AHEAD_NS
 from tallystick_ledger.records import NodeRole
 from tallystick_node.consensus.actions import Alarm, AlarmKind, Role
 from tallystick_node.consensus.block_continuity import ChainTip
-from tallystick_node.consensus.membership import RemovalNotice
+from tallystick_node.consensus.membership import RemovalTracker
 from tallystick_node.consensus.stale_replica import (
     LogEnd,
     StaleReplicaGuard,
     is_copy,
     is_new,
-    note_original,
+    mark_original,
 )
 from tallystick_node.limits import (
     ALONE_NS,
@@ -51,14 +51,14 @@ from tallystick_node.limits import (
     VITALS_TIMEOUT_S,
     VITALS_VALID_NS,
 )
-from tallystick_node.peers.health_probes import Clocks, HealthProbe, Moment
+from tallystick_node.peers.health_probes import ClockReading, HealthProbe, PeerHealth
 from tallystick_node.peers.wire import Refusal
 
 _NS_PER_S: Final = 1_000_000_000
 _MAX_PRINTED_NS: Final = 253_402_300_799 * _NS_PER_S  # the end of year 9999
 
 
-class Candidate(Protocol):
+class ConsensusView(Protocol):
     """The parts of the consensus layer that `LeaderEligibility` reads and controls."""
 
     @property
@@ -97,7 +97,7 @@ class Candidate(Protocol):
     def applied_end(self) -> LogEnd:
         """The term and index of the last applied entry."""
 
-    def acknowledged_by(self, peer: int) -> int:
+    def match_index(self, peer: int) -> int:
         """Returns the match index of `peer`, or 0 if this node is not the leader."""
 
     def set_stale_guard(self, doubt: StaleReplicaGuard | None) -> None:
@@ -105,13 +105,13 @@ class Candidate(Protocol):
         directory. None removes them.
         """
 
-    def hand_over(self, avoid: int = 0) -> int:
+    def transfer_leadership(self, avoid: int = 0) -> int:
         """Starts a leadership transfer and returns the target's Raft id, or 0 if none."""
 
-    def set_reluctant(self, reluctant: bool) -> None:
+    def defer_campaigns(self, reluctant: bool) -> None:
         """Sets whether this node lets other nodes campaign first."""
 
-    def fall_silent(self) -> None:
+    def step_down(self) -> None:
         """Steps down and sits out elections for a while. Another call extends the pause."""
 
 
@@ -121,8 +121,8 @@ class LeaderEligibility:
     def __init__(
         self,
         raft_id: int,
-        candidate: Candidate,
-        clocks: Clocks,
+        candidate: ConsensusView,
+        clocks: PeerHealth,
         *,
         clock_ns: Callable[[], int],
         monotonic_s: Callable[[], float],
@@ -160,7 +160,7 @@ class LeaderEligibility:
         self._began_ns = self.now().monotonic_ns
         self._last_index = 0
         self._rounds_kept_up: dict[int, int] = {}
-        self._farewell: RemovalNotice | None = None
+        self._farewell: RemovalTracker | None = None
         self._removed_by: set[int] = set()
         self._unknown_to: set[int] = set()
         self._gave_way_s = -LASTING_ALARM_S
@@ -176,7 +176,7 @@ class LeaderEligibility:
 
     # -- queries -----------------------------------------------------------------------------------
 
-    def vitals(self) -> HealthProbe:
+    def health_probe(self) -> HealthProbe:
         log_time_ns = self._candidate.tip.min_next_timestamp_ns
         return HealthProbe(
             self._clock_ns(),
@@ -190,42 +190,42 @@ class LeaderEligibility:
             ),
         )
 
-    def taken_until_ns(self) -> int:
+    def max_accepted_time_ns(self) -> int:
         """Returns the latest block timestamp that most other nodes would accept."""
-        return self._clocks.taken_until_ns(self.now())
+        return self._clocks.max_accepted_time_ns(self.now())
 
-    def may_date_blocks(self) -> bool:
+    def may_timestamp_blocks(self) -> bool:
         """Returns whether this node's clock is fit to timestamp blocks (not too far ahead)."""
         log_time_ns = self._candidate.tip.min_next_timestamp_ns
-        return self._any_clock or self._clocks.off_ns(self.now(), log_time_ns) <= 0
+        return self._any_clock or self._clocks.clock_skew_ns(self.now(), log_time_ns) <= 0
 
-    def all_know_rules(self, version: int, lost: Collection[int]) -> bool:
+    def all_support_rules(self, version: int, lost: Collection[int]) -> bool:
         """Returns whether all peers support rules `version`, ignoring unresponsive peers in
         `lost`.
         """
-        return self._clocks.all_know_rules(version, self._peers, lost, self.now())
+        return self._clocks.all_support_rules(version, self._peers, lost, self.now())
 
     def may_leave(self) -> bool:
         """Returns whether this node was removed and its vote can no longer be needed.
 
         If it was unreachable at the time, a majority of the other voters must confirm the removal.
         """
-        if self._farewell is not None and self._farewell.is_over:
+        if self._farewell is not None and self._farewell.is_complete:
             return True
         return 2 * len(self._removed_by & self._other_voters) > len(self._other_voters)
 
-    def removed_by(self, peer: int) -> None:
+    def on_removal_committed(self, peer: int) -> None:
         """Records that `peer` has durably committed this node's removal."""
         self._removed_by.add(peer)
 
-    def disowned_by(self, peer: int, refusal: str) -> None:
+    def on_removed(self, peer: int, refusal: str) -> None:
         """Handles a peer's response that this node was removed or is unknown to the peer."""
         if refusal == Refusal.GONE:
-            self.removed_by(peer)
+            self.on_removal_committed(peer)
         elif refusal == Refusal.UNKNOWN_PEER:
-            self._unknown_by(peer)
+            self._on_unrecognized(peer)
 
-    def _unknown_by(self, peer: int) -> None:
+    def _on_unrecognized(self, peer: int) -> None:
         """Handles a peer that does not recognize this node's certificate.
 
         One of the two has missed a key change. If it is the peer, only a different leader can
@@ -235,37 +235,37 @@ class LeaderEligibility:
         now_s = self._monotonic_s()
         if self._candidate.role is Role.LEADER and now_s - self._gave_way_s >= LASTING_ALARM_S:
             self._gave_way_s = now_s
-            self._act(lambda: self._hand_over(avoid=peer))
+            self._act(lambda: self._transfer_leadership(avoid=peer))
 
     @property
-    def is_unknown(self) -> bool:
+    def is_unknown_to_majority(self) -> bool:
         """Whether a majority of the other voters do not recognize this node's certificate."""
         return 2 * len(self._unknown_to & self._other_voters) > len(self._other_voters)
 
     @property
-    def is_refused(self) -> bool:
+    def is_rejected_by_peer(self) -> bool:
         """Whether at least one peer does not recognize this node's certificate."""
         return bool(self._unknown_to)
 
-    def answers(self, peer: int) -> bool:
-        return self.now().monotonic_ns - self._clocks.heard_ns(peer) <= VITALS_VALID_NS
+    def is_responsive(self, peer: int) -> bool:
+        return self.now().monotonic_ns - self._clocks.last_response_ns(peer) <= VITALS_VALID_NS
 
-    def keeps_up(self, peer: int) -> bool:
+    def is_caught_up(self, peer: int) -> bool:
         """Returns whether `peer` has stayed within a second of this leader's log for a while.
 
         Promote a learner only then. Otherwise every commit might have to wait for it.
         """
         return self._rounds_kept_up.get(peer, 0) >= ROUNDS_TO_KEEP_UP
 
-    def is_original(self) -> bool:
+    def is_known_current(self) -> bool:
         """Returns whether this node is known not to be running from an old copy of its
         directory.
         """
         return self._doubt is None
 
-    def heard_ns(self, peer: int) -> int:
+    def last_response_ns(self, peer: int) -> int:
         """Returns the monotonic time of the last probe response from `peer`, or 0."""
-        return self._clocks.heard_ns(peer)
+        return self._clocks.last_response_ns(peer)
 
     def log_position(self) -> tuple[int, int]:
         """Returns the current term and the last log index."""
@@ -277,21 +277,21 @@ class LeaderEligibility:
 
         A leader never resends entries below a peer's match index, but the next leader does.
         """
-        self._act(lambda: self._hand_over(avoid=peer))
+        self._act(lambda: self._transfer_leadership(avoid=peer))
 
-    def gives_way_to_id(self, id_time_ns: int) -> bool:
+    def yield_if_clock_slow(self, id_time_ns: int) -> bool:
         """Transfers leadership if the timestamp in a client's id shows that this node's clock is
         behind its peers' clocks.
         """
-        if not self._clocks.would_take_id(id_time_ns, self.now(), MAX_ID_AHEAD_NS):
+        if not self._clocks.would_accept_id(id_time_ns, self.now(), MAX_ID_AHEAD_NS):
             return False
         ahead_s = (id_time_ns - self._clock_ns()) / _NS_PER_S
         detail = (
             f"timestamps in clients' envelope ids are {ahead_s:.1f} s ahead of this node's clock, "
             "but not of its peers' clocks: this node is giving up leadership"
         )
-        self._complain(AlarmKind.WRONG_CLOCK, detail)
-        self._act(self._hand_over)
+        self._raise_alarm(AlarmKind.WRONG_CLOCK, detail)
+        self._act(self._transfer_leadership)
         return True
 
     def change_members(self, membership: Membership) -> None:
@@ -300,23 +300,25 @@ class LeaderEligibility:
         self._clocks.change_voters(membership.voters, membership.majority)
         if self._doubt is not None:
             if self._companions:  # its log still reflects an earlier membership
-                self._doubt.change_others(self._companions - membership.gone.keys())
+                self._doubt.set_peers(self._companions - membership.gone.keys())
             else:
-                self._doubt.change_others(self._peers.keys() - self._lost)
+                self._doubt.set_peers(self._peers.keys() - self._lost)
         if self._raft_id in membership.gone and self._farewell is None:
             # after a restart, a later index is also safe
             removed_index = self._candidate.applied_index + 1
-            self._farewell = RemovalNotice(removed_index, membership.voters, membership.majority)
+            self._farewell = RemovalTracker(removed_index, membership.voters, membership.majority)
 
     # -- evaluation --------------------------------------------------------------------------------
 
     async def run(self, ask: Callable[[int], Awaitable[bytes | None]]) -> None:
         """Probes all peers and re-evaluates eligibility periodically, until cancelled."""
         while True:
-            awaited = self._doubt.peers if self._doubt and self._doubt.silent else ()
-            await asyncio.gather(*(self._ask(peer, ask) for peer in {*self._peers, *awaited}))
+            awaited = self._doubt.peers if self._doubt and self._doubt.unreported_peers else ()
+            await asyncio.gather(
+                *(self._probe_peer(peer, ask) for peer in {*self._peers, *awaited})
+            )
             self._watch_followers()
-            self.judge()
+            self.evaluate()
             await asyncio.sleep(VITALS_INTERVAL_S)
 
     def _watch_followers(self) -> None:
@@ -324,12 +326,12 @@ class LeaderEligibility:
         self._rounds_kept_up = {
             peer: self._rounds_kept_up.get(peer, 0) + 1
             for peer in self._peers
-            if 0 < wanted <= candidate.acknowledged_by(peer)
+            if 0 < wanted <= candidate.match_index(peer)
         }
         self._last_index = candidate.log_end[1]
 
-    async def _ask(self, peer: int, ask: Callable[[int], Awaitable[bytes | None]]) -> None:
-        asked_ns, acknowledged = self.now().monotonic_ns, self._candidate.acknowledged_by(peer)
+    async def _probe_peer(self, peer: int, ask: Callable[[int], Awaitable[bytes | None]]) -> None:
+        asked_ns, acknowledged = self.now().monotonic_ns, self._candidate.match_index(peer)
         term = self._candidate.term
         try:
             async with asyncio.timeout(VITALS_TIMEOUT_S):
@@ -340,8 +342,8 @@ class LeaderEligibility:
         if vitals is not None:
             self._unknown_to.discard(peer)
             if self._farewell is not None:
-                self._farewell.heard(peer, vitals.durable_commit_index)
-            self._clocks.heard(peer, vitals, asked_ns, self.now().monotonic_ns)
+                self._farewell.record_response(peer, vitals.durable_commit_index)
+            self._clocks.record_response(peer, vitals, asked_ns, self.now().monotonic_ns)
             is_comparable = term == self._candidate.term  # a new leader may truncate the peer's log
             self.compare_logs(peer, vitals, acknowledged if is_comparable else 0)
 
@@ -353,19 +355,21 @@ class LeaderEligibility:
         """
         if self._doubt is not None:
             log_end = (vitals.last_term, vitals.last_index)
-            members = vitals.nodes_with(NodeRole.VOTER, NodeRole.LEARNER) - self._lost
-            removed = vitals.nodes_with(NodeRole.GONE)
-            self._doubt.heard(peer, vitals.term, log_end, members - {self._raft_id}, removed)
+            members = vitals.nodes_with_roles(NodeRole.VOTER, NodeRole.LEARNER) - self._lost
+            removed = vitals.nodes_with_roles(NodeRole.GONE)
+            self._doubt.record_response(
+                peer, vitals.term, log_end, members - {self._raft_id}, removed
+            )
         if vitals.last_index < acknowledged and vitals.term <= self._candidate.term:
             detail = (
                 f"node {peer} acknowledged the log up to index {acknowledged} but has it only up "
                 f"to {vitals.last_index}: it was restored from an older copy, or its disk loses "
                 "synced writes"
             )
-            if self._complain(AlarmKind.OLDER_COPY, detail, peer):
+            if self._raise_alarm(AlarmKind.OLDER_COPY, detail, peer):
                 # This leader never resends acknowledged entries, but the next one will.
                 # Rate-limited, because the peer may be lying.
-                self._act(lambda: self._hand_over(avoid=peer))
+                self._act(lambda: self._transfer_leadership(avoid=peer))
 
     def _check_staleness(self) -> None:
         """Raises an alarm while this node may be running from an old copy of its directory, and
@@ -375,7 +379,7 @@ class LeaderEligibility:
         if doubt is None or self._directory is None:
             return
         if not doubt.has_caught_up(log_end):
-            silent = ", ".join(f"node {peer}" for peer in doubt.silent)
+            silent = ", ".join(f"node {peer}" for peer in doubt.unreported_peers)
             detail = (
                 "this node's directory is new or a copy, and may lack entries that the "
                 "node acknowledged, so it "
@@ -384,14 +388,14 @@ class LeaderEligibility:
                 if silent
                 else "does not vote until it has caught up"
             )
-            self._complain(AlarmKind.OLDER_COPY, detail)
-        elif doubt.is_over(self._candidate.applied_end) and note_original(self._directory):
+            self._raise_alarm(AlarmKind.OLDER_COPY, detail)
+        elif doubt.is_complete(self._candidate.applied_end) and mark_original(self._directory):
             self._doubt = None
             self._candidate.set_stale_guard(None)
 
     def _check_isolation(self) -> None:
         """Raises an alarm if no peer has responded for a long time."""
-        heard_ns = max([self._began_ns, *map(self._clocks.heard_ns, self._peers)])
+        heard_ns = max([self._began_ns, *map(self._clocks.last_response_ns, self._peers)])
         is_alone = self.now().monotonic_ns - heard_ns > ALONE_NS and not self._candidate.leader_id
         if self._peers and is_alone:
             detail = (
@@ -399,49 +403,49 @@ class LeaderEligibility:
                 "all nodes that this one knows were replaced while it was offline, stop it and "
                 "run `tallystick node meet` to update its membership"
             )
-            self._complain(AlarmKind.ALONE, detail)
+            self._raise_alarm(AlarmKind.ALONE, detail)
 
-    def judge(self) -> None:
+    def evaluate(self) -> None:
         """Evaluates this node's log, clock and disk, and steps down if it is unfit."""
         self._check_staleness()
         self._check_isolation()
-        own, now = self.vitals(), self.now()
+        own, now = self.health_probe(), self.now()
         leap_ns = own.clock_ns - own.log_time_ns if own.log_time_ns else 0
-        off_ns = 0 if self._any_clock else self._clocks.off_ns(now, own.log_time_ns)
-        is_slow = self._clocks.is_slow(own.sync_ns, now)
+        off_ns = 0 if self._any_clock else self._clocks.clock_skew_ns(now, own.log_time_ns)
+        is_slow = self._clocks.is_disk_slow(own.sync_ns, now)
         if off_ns:
-            self._complain(AlarmKind.WRONG_CLOCK, _clock_is_off(off_ns))
+            self._raise_alarm(AlarmKind.WRONG_CLOCK, _clock_skew_message(off_ns))
         if is_slow:
             detail = (
                 f"a log fsync takes {own.sync_ns // 1000000} ms on this node, much "
                 "longer than on its peers: this node avoids leadership"
             )
-            self._complain(AlarmKind.SLOW_DISK, detail)
+            self._raise_alarm(AlarmKind.SLOW_DISK, detail)
         is_leader = self._candidate.role is Role.LEADER
         is_reluctant = bool(off_ns) or is_slow
-        self._candidate.set_reluctant(is_reluctant)
+        self._candidate.defer_campaigns(is_reluctant)
         if leap_ns > CLOCK_LEAP_NS and not self._any_clock:
-            self._complain(AlarmKind.CLOCK_LEAP, _clock_leaps(own))
-            self._act(self._candidate.fall_silent)
+            self._raise_alarm(AlarmKind.CLOCK_LEAP, _clock_jump_message(own))
+            self._act(self._candidate.step_down)
         elif is_leader and off_ns > 0 and self._is_blocked_by_future_block(own, now):
-            self._act(self._candidate.fall_silent)
+            self._act(self._candidate.step_down)
         elif is_leader and is_reluctant:
-            self._act(self._hand_over)
-        elif is_leader and -leap_ns > LOG_TIME_AHEAD_NS and self._clocks.confirm(now):
-            self._complain(AlarmKind.LOG_TIME_AHEAD, _log_time_is_ahead(own))
+            self._act(self._transfer_leadership)
+        elif is_leader and -leap_ns > LOG_TIME_AHEAD_NS and self._clocks.majority_agrees(now):
+            self._raise_alarm(AlarmKind.LOG_TIME_AHEAD, _log_ahead_message(own))
 
-    def _is_blocked_by_future_block(self, own: HealthProbe, now: Moment) -> bool:
+    def _is_blocked_by_future_block(self, own: HealthProbe, now: ClockReading) -> bool:
         """Returns whether uncommitted blocks are dated too far ahead for peers to accept."""
         is_waiting = self._candidate.uncommitted_entries > 0
-        return is_waiting and self._clocks.refuse(own.log_time_ns, now)
+        return is_waiting and self._clocks.would_reject_time(own.log_time_ns, now)
 
-    def _hand_over(self, avoid: int = 0) -> None:
-        self._candidate.hand_over(avoid)
+    def _transfer_leadership(self, avoid: int = 0) -> None:
+        self._candidate.transfer_leadership(avoid)
 
-    def now(self) -> Moment:
-        return Moment(self._clock_ns(), int(self._monotonic_s() * _NS_PER_S))
+    def now(self) -> ClockReading:
+        return ClockReading(self._clock_ns(), int(self._monotonic_s() * _NS_PER_S))
 
-    def _complain(self, kind: AlarmKind, detail: str, about: int = 0) -> bool:
+    def _raise_alarm(self, kind: AlarmKind, detail: str, about: int = 0) -> bool:
         """Raises an alarm unless it was raised recently, and returns whether it did.
 
         `about` is the Raft id of the node concerned, or 0 for this node.
@@ -455,7 +459,7 @@ class LeaderEligibility:
         return False
 
 
-def _clock_is_off(off_ns: int) -> str:
+def _clock_skew_message(off_ns: int) -> str:
     side = "ahead of" if off_ns > 0 else "behind"
     return (
         f"this node's clock is {abs(off_ns) / _NS_PER_S:.1f} s {side} the other nodes' clocks: "
@@ -463,25 +467,25 @@ def _clock_is_off(off_ns: int) -> str:
     )
 
 
-def _clock_leaps(own: HealthProbe) -> str:
+def _clock_jump_message(own: HealthProbe) -> str:
     return (
-        f"this node's clock reads {_written(own.clock_ns)}, more than a year after the last block "
-        f"({_written(own.log_time_ns)}). The node will not lead, because a block would advance "
+        f"this node's clock reads {_rfc3339(own.clock_ns)}, more than a year after the last block "
+        f"({_rfc3339(own.log_time_ns)}). The node will not lead, because a block would advance "
         "log time irreversibly. Correct the clock; if it is right, set lead_with_any_clock in "
         "[raft]"
     )
 
 
-def _log_time_is_ahead(own: HealthProbe) -> str:
+def _log_ahead_message(own: HealthProbe) -> str:
     ahead_s = (own.log_time_ns - own.clock_ns) // _NS_PER_S
     return (
         f"log time is {ahead_s} s ahead of the clocks, because they were wrong earlier, and is "
-        f"frozen until {_written(own.log_time_ns)}: nothing expires until then, and clients that "
+        f"frozen until {_rfc3339(own.log_time_ns)}: nothing expires until then, and clients that "
         "do not use log time are rejected with TOO_LATE"
     )
 
 
-def _written(time_ns: int) -> str:
+def _rfc3339(time_ns: int) -> str:
     """Formats a timestamp as RFC 3339 in UTC, clamped to the year 9999."""
     moment = datetime.fromtimestamp(min(time_ns, _MAX_PRINTED_NS) // _NS_PER_S, UTC)
     return moment.strftime("%Y-%m-%dT%H:%M:%SZ")

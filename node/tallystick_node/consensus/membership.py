@@ -28,7 +28,7 @@ Two more rules preserve liveness:
 * A node never refuses a vote or a leader because the sender is not in its own configuration. The
   change that added the sender may be exactly what it has missed.
 * A removed node keeps voting until a majority of the remaining voters has persisted a commit index
-  that covers the removal (`RemovalNotice`). Until then, one of them could restart with the old
+  that covers the removal (`RemovalTracker`). Until then, one of them could restart with the old
   configuration and need its vote. They also need its signature for the proof of the membership
   change.
 """
@@ -48,7 +48,7 @@ def is_members_record(block: bytes) -> bool:
     return block[_FIRST_KIND] == _MEMBERS
 
 
-class RemovalNotice:
+class RemovalTracker:
     """Tracks whether a majority of voters has durably committed this node's removal."""
 
     def __init__(self, removed_index: int, voters: Collection[int], majority: int) -> None:
@@ -57,11 +57,11 @@ class RemovalNotice:
         self._majority = majority
         self._knowing: set[int] = set()
 
-    def heard(self, peer: int, durable_commit_index: int) -> None:
+    def record_response(self, peer: int, durable_commit_index: int) -> None:
         if peer in self._voters and durable_commit_index >= self._removed_index:
             self._knowing.add(peer)
 
     @property
-    def is_over(self) -> bool:
+    def is_complete(self) -> bool:
         """Whether a majority has durably committed the removal, so the node can stop."""
         return len(self._knowing) >= self._majority

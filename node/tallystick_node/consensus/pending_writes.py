@@ -19,7 +19,7 @@ Messages = list[tuple[int, bool, bytes]]
 
 
 @dataclass(slots=True)
-class Write:
+class PendingWrite:
     """A Raft `Ready` that is not yet known to be durable.
 
     Its write, if any, makes `commit_index` durable. `messages` are sent once it is durable.
@@ -31,7 +31,7 @@ class Write:
     messages: Messages
 
 
-class Writes:
+class PendingWrites:
     """The queue of Raft `Ready` batches that are waiting to be persisted.
 
     Attributes:
@@ -42,7 +42,7 @@ class Writes:
     def __init__(self, commit_index: int) -> None:
         self.commit_index = self.durable_commit_index = commit_index
         self._state: HardState | None = None
-        self._waiting: deque[Write] = deque()
+        self._waiting: deque[PendingWrite] = deque()
 
     def add(self, ready: Ready, change: int) -> Persist | None:
         """Queues a `Ready` and returns the write that it needs, or None.
@@ -57,18 +57,18 @@ class Writes:
         is_urgent = 0 < change <= self.commit_index and state is not None
         needs_write = bool(entries) or ready.must_sync or is_urgent
         messages = ready.messages_after_persist
-        self._waiting.append(Write(number, needs_write, self.commit_index, messages))
+        self._waiting.append(PendingWrite(number, needs_write, self.commit_index, messages))
         if not needs_write:
             return None
         self._state = None
         return Persist(number, tuple(starmap(LogEntry, entries)), state)
 
-    def finish(self, number: int) -> list[Write]:
+    def pop_durable(self, number: int) -> list[PendingWrite]:
         """Removes and returns the `Ready` batches that are durable now that write `number` has
         finished.
         """
         waiting = self._waiting
-        done: list[Write] = []
+        done: list[PendingWrite] = []
         while waiting and (waiting[0].number <= number or not waiting[0].needs_write):
             done.append(waiting.popleft())
             if done[-1].needs_write:

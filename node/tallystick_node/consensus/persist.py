@@ -64,7 +64,7 @@ class Persister:
         self._loop = asyncio.get_running_loop()
 
     @property
-    def sync_ns(self) -> int:
+    def median_fsync_ns(self) -> int:
         """The median duration of recent fsyncs, or 0 if there were none recently."""
         is_old = self._now_s() - self._synced_s > SYNCS_VALID_S
         return 0 if is_old else int(median(self._syncs_s.copy()) * 1e9)
@@ -81,13 +81,13 @@ class Persister:
         self._waiting.append((work, size))
         self._put_bytes += size
         if not has_sent:
-            self._hand_on()
+            self._submit_pending()
         elif self._put_bytes - self._taken_bytes <= SMALL_WORK_BYTES:
-            self._loop.call_soon(self._hand_on)
+            self._loop.call_soon(self._submit_pending)
         else:
             self._worker.put(self._write_group)
 
-    def _hand_on(self) -> None:
+    def _submit_pending(self) -> None:
         self._worker.put(self._write_group, is_small=self._is_small())
 
     def _is_small(self) -> bool:
@@ -122,7 +122,7 @@ class Persister:
         # Writes without a payload, such as votes, are tiny and never wait for disk space.
         if size and not self._store.room.has_room(size):
             self._waiting.extendleft(reversed(group))
-            self._worker.tell(
+            self._worker.post_callback(
                 self._loop.call_later, DISK_CHECK_S, self._worker.put, self._write_group
             )
             return
@@ -135,10 +135,12 @@ class Persister:
         self._syncs_s.append(self._synced_s - written_s)
         self._metrics.write_path.persist.observe(written_s - started_s)
         self._metrics.write_path.sync.observe(self._syncs_s[-1])
-        self._worker.tell(self._on_durable, group[-1][0].number)
+        self._worker.post_callback(self._on_durable, group[-1][0].number)
         if not self._marks_soon:
             self._marks_soon = True
-            self._worker.tell(self._loop.call_later, MARK_SYNC_S, self._worker.put, self._sync_mark)
+            self._worker.post_callback(
+                self._loop.call_later, MARK_SYNC_S, self._worker.put, self._sync_mark
+            )
 
     def _sync_mark(self) -> None:
         self._marks_soon = False

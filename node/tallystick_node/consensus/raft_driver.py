@@ -1,9 +1,9 @@
 """The sans-I/O consensus layer: the Raft core plus the ledger's own rules.
 
 Inputs are method calls: a tick, a frame from an authenticated peer, a validation result, a
-completed write, an applied index, a proposal or a read. Each ends in `_pump`, which drains the
-core's `Ready` batches and turns them into actions. `take_actions` returns those in order, and the
-replica runs them and calls back. The simulator drives the same class.
+completed write, an applied index, a proposal or a read. Each ends in `_drain_ready`, which drains
+the core's `Ready` batches and turns them into actions. `take_actions` returns those in order, and
+the replica runs them and calls back. The simulator drives the same class.
 
 These rules are enforced here and nowhere else:
 
@@ -15,13 +15,13 @@ These rules are enforced here and nowhere else:
 3. A leader that commits nothing for a long time, although a quorum responds, goes silent so that
    another is elected, and does not campaign for a while. This is how a leader whose clock is ahead
    gets replaced (rule 2).
-4. Messages that promise durability are sent only after `persisted`. A new commit index alone
+4. Messages that promise durability are sent only after `on_persisted`. A new commit index alone
    triggers neither a write nor a message; it is piggybacked on the next one.
 5. A leader proposes only after it has applied its own term's first entry, and each proposal extends
    the last block in its log.
-6. The core learns that an entry is applied only through `applied`. Entries that may still be
+6. The core learns that an entry is applied only through `on_applied`. Entries that may still be
    overwritten remain tracked.
-7. A reluctant node (`set_reluctant`) lets others campaign first. It still votes, and campaigns if
+7. A reluctant node (`defer_campaigns`) lets others campaign first. It still votes, and campaigns if
    no other node wins, since its log may be the only electable one.
 8. A possibly stale replica takes part in elections only as stale_replica.py allows.
 9. Membership changes are blocks in the log, protected by the five guards in membership.py.
@@ -49,25 +49,25 @@ from tallystick_node.consensus.actions import (
     Alarm,
     AlarmKind,
     BadBlock,
-    Changed,
-    Check,
+    CheckBlocks,
     Commit,
     CommittedEntry,
-    Fetch,
+    FetchEntries,
+    FrameRejected,
     MayPropose,
     ReadReady,
-    Refused,
     Role,
+    RoleChanged,
     Send,
 )
 from tallystick_node.consensus.append_validation_queue import (
-    Append,
+    AppendQueue,
     FutureBlock,
-    Inbox,
     Passes,
+    QueuedAppend,
     parse_append,
 )
-from tallystick_node.consensus.block_continuity import Chain, ChainTip, block_place, changes_members
+from tallystick_node.consensus.block_continuity import Chain, ChainTip, changes_members, parse_block
 from tallystick_node.consensus.elections import (
     LEADER_MESSAGE_BYTES,
     LEADER_MESSAGES,
@@ -75,11 +75,11 @@ from tallystick_node.consensus.elections import (
     PRE_VOTE,
     CampaignGuard,
     Timeouts,
-    may_hear,
-    successor_of,
+    may_process,
+    pick_successor,
     suppressed_while_stale,
 )
-from tallystick_node.consensus.pending_writes import Writes
+from tallystick_node.consensus.pending_writes import PendingWrites
 from tallystick_node.consensus.sent_entries import SentEntries
 from tallystick_node.consensus.stale_replica import LogEnd, StaleReplicaGuard
 from tallystick_node.errors import NotLeaderError
@@ -122,9 +122,9 @@ class Consensus:
         self._chain = Chain(applied_index, core.term_at(applied_index), applied_tip)
         self._chain.extend((entry.index, entry.term, entry.payload) for entry in tail)
         self._uncommitted_bytes = sum(len(entry.payload) for entry in tail)
-        self._inbox = Inbox(self._chain, core)
+        self._inbox = AppendQueue(self._chain, core)
         self._actions: list[Action] = []
-        self._writes = Writes(applied_index)
+        self._writes = PendingWrites(applied_index)
         self._sent = SentEntries()
         self._candidature = CampaignGuard(core, self._chain, self._writes)
         self._call: tuple[int, FrameInfo] | None = None
@@ -132,7 +132,7 @@ class Consensus:
         self._applied_index = applied_index
         self._core_role = RaftRole.FOLLOWER
         self._leader_id = 0
-        self._shown = Changed(Role.FOLLOWER, core.status().term, 0)
+        self._shown = RoleChanged(Role.FOLLOWER, core.status().term, 0)
         self.role, self.may_propose = Role.FOLLOWER, False
         self._own_first_index: int | None = None
         self._tick_count = 0
@@ -142,7 +142,7 @@ class Consensus:
         self._doubt: StaleReplicaGuard | None = None
         self._leaderless_tick = 0
         self._last_clock_alarm = (0, 0)
-        self._pump()
+        self._drain_ready()
 
     # -- state ------------------------------------------------------------------------------------
 
@@ -166,7 +166,7 @@ class Consensus:
 
     @property
     def log_end(self) -> LogEnd:
-        link = self._chain.link(self._chain.last)
+        link = self._chain.entry_at(self._chain.last)
         return (link.term if link else 0, self._chain.last)
 
     @property
@@ -221,8 +221,8 @@ class Consensus:
         # followers keep ticking, so their leader lease expires
         if speaks or self._core_role != RaftRole.LEADER:
             self._core.tick()
-        self._pump()
-        self._watch_progress()
+        self._drain_ready()
+        self._check_progress()
 
     def receive(self, peer: int, frame: bytes, now_ns: int, taken_until_ns: int = 0) -> None:
         """Handles a frame from an authenticated peer.
@@ -236,11 +236,11 @@ class Consensus:
         try:
             parsed = RaftCore.peek(frame)
         except RaftFrameError as error:
-            self._actions.append(Refused(peer, error.reason, str(error)))
+            self._actions.append(FrameRejected(peer, error.reason, str(error)))
             return
         if parsed.sender != peer:
             self._actions.append(
-                Refused(
+                FrameRejected(
                     peer, "forged", f"node {peer} sent a frame claiming to be node {parsed.sender}"
                 )
             )
@@ -248,18 +248,18 @@ class Consensus:
         kind = parsed.msg_type
         if kind in LEADER_MESSAGES and self._inbox.is_distrusted(peer, parsed.term):
             return
-        if self._doubt is not None and not may_hear(self._doubt, parsed, self.log_end):
+        if self._doubt is not None and not may_process(self._doubt, parsed, self.log_end):
             return
         if self._chain.next_change and kind == RaftMessageType.TIMEOUT_NOW:
             self._call = (peer, parsed)
-            self._stand_again()
+            self._resume_campaigns()
             return
         if kind == RaftMessageType.APPEND and (parsed.entry_count or self._inbox.is_waiting(peer)):
             latest_ns = max(now_ns + self._patience.max_clock_ahead_ns, taken_until_ns)
             self._receive_append(peer, parse_append(parsed, len(frame), now_ns, latest_ns))
         else:
             if parsed.reject and kind == RaftMessageType.APPEND_RESPONSE:
-                self._sent.rejected(peer, parsed.index)
+                self._sent.on_rejected(peer, parsed.index)
             self._step(peer, parsed)
 
     def receive_fast_path(self, peer: int, frame: bytes, now_ns: int, passes: Passes) -> bool:
@@ -274,15 +274,15 @@ class Consensus:
             self._step(peer, parsed)
         return parsed is not None
 
-    def checked(self, ticket: int, bad: BadBlock | None) -> None:
-        """Handles the result of a `Check` action. `bad` is None if all blocks are valid."""
-        origin = self._inbox.origin(ticket)
+    def on_validated(self, ticket: int, bad: BadBlock | None) -> None:
+        """Handles the result of a `CheckBlocks` action. `bad` is None if all blocks are valid."""
+        origin = self._inbox.ticket_sender(ticket)
         if origin is None:
             return  # the append was dropped meanwhile
         peer, term = origin
         if bad is None:
-            self._inbox.checked(ticket)
-            self._drain(peer)
+            self._inbox.on_validated(ticket)
+            self._drain_appends(peer)
             return
         self._inbox.distrust(peer, term)
         self._actions.append(
@@ -308,15 +308,15 @@ class Consensus:
         """
         if not self.may_propose:
             raise NotLeaderError(self.leader_id)
-        place = block_place(block)
-        if place is None or not place.continues(self._chain.tip) or place.tip != tip:
+        place = parse_block(block)
+        if place is None or not place.follows_tip(self._chain.tip) or place.tip != tip:
             raise ValueError(
                 f"the block {place} does not extend the chain from {self._chain.tip} to {tip}"
             )
         if not self.may_change_members and changes_members(block):
             raise ProposalDropped("another membership change is in progress")
         term, index = self._core.propose(block)
-        self._pump()
+        self._drain_ready()
         return term, index
 
     def read_index(self, context: bytes) -> None:
@@ -327,29 +327,29 @@ class Consensus:
             ReadNotReady: This leader cannot serve reads yet.
         """
         self._core.read_index(context)
-        self._pump()
+        self._drain_ready()
 
-    def persisted(self, number: int) -> None:
+    def on_persisted(self, number: int) -> None:
         """Reports that the writes up to `number` are durable."""
-        self._release(number)
-        self._pump()
+        self._send_after_persist(number)
+        self._drain_ready()
 
     def change_members(self, voters: AbstractSet[int], learners: AbstractSet[int]) -> None:
         """Switches the Raft core to a new membership. Call this before passing the change's log
-        entry to `applied`.
+        entry to `on_applied`.
 
         A leader that the change removes asks a successor to campaign immediately.
 
         Raises:
             ValueError: The configuration changes by more than one node.
         """
-        successor = 0 if self._raft_id in voters else successor_of(self._core.status())
+        successor = 0 if self._raft_id in voters else pick_successor(self._core.status())
         if successor:
             self._core.nominate(successor)
         self._core.apply_members(voters, learners)
-        self._pump()
+        self._drain_ready()
 
-    def applied(self, index: int) -> None:
+    def on_applied(self, index: int) -> None:
         """Reports that the entries up to `index` have been applied.
 
         Raises:
@@ -359,13 +359,13 @@ class Consensus:
         self._core.trim(index)
         self._applied_index = index
         change = self._chain.next_change
-        self._chain.raise_floor(index)
-        self._pump()
+        self._chain.discard_below(index)
+        self._drain_ready()
         self._allow_proposals()
         if change != self._chain.next_change:
-            self._stand_again()
+            self._resume_campaigns()
 
-    def _stand_again(self) -> None:
+    def _resume_campaigns(self) -> None:
         """Allows campaigns again after a membership change is applied, and acts on any deferred
         TimeoutNow.
         """
@@ -375,8 +375,8 @@ class Consensus:
             if call is not None:
                 self._step(*call)
 
-    def fetched(self, low: int, entries: Sequence[LogEntry]) -> None:
-        """Supplies the entries that a `Fetch` action requested.
+    def on_fetched(self, low: int, entries: Sequence[LogEntry]) -> None:
+        """Supplies the entries that a `FetchEntries` action requested.
 
         `entries` is empty if the range is no longer in the log. Entries that were read before a
         truncation of the log are discarded.
@@ -387,59 +387,59 @@ class Consensus:
         )
         rows = [(entry.index, entry.term, entry.payload) for entry in entries if current]
         self._core.fetched(low, rows)
-        self._pump()
+        self._drain_ready()
 
-    def unreachable(self, peer: int) -> None:
+    def on_unreachable(self, peer: int) -> None:
         """Reports that messages to `peer` may have been lost."""
-        self._sent.unreachable(peer)
+        self._sent.on_unreachable(peer)
         self._core.report_unreachable(peer)
-        self._pump()
+        self._drain_ready()
 
-    def hand_over(self, avoid: int = 0) -> int:
+    def transfer_leadership(self, avoid: int = 0) -> int:
         """Starts a leadership transfer to the most up-to-date voter other than `avoid`.
 
         Returns:
             The target's Raft id, or 0 if this node is not the leader or no peer is active.
         """
-        successor = successor_of(self._core.status(), avoid)
+        successor = pick_successor(self._core.status(), avoid)
         if successor:
             self._core.transfer_leader(successor)
-            self._pump()
+            self._drain_ready()
         return successor
 
     def set_stale_guard(self, doubt: StaleReplicaGuard | None) -> None:
         self._doubt = doubt
 
-    def acknowledged_by(self, peer: int) -> int:
+    def match_index(self, peer: int) -> int:
         """Returns the match index of `peer`, or 0 if this node is not the leader."""
         peers = self._core.status().peers if self._core_role == RaftRole.LEADER else ()
         return next((each.matched for each in peers if each.id == peer), 0)
 
-    def set_reluctant(self, reluctant: bool) -> None:
+    def defer_campaigns(self, reluctant: bool) -> None:
         """Sets whether this node lets other nodes campaign first."""
         self._is_reluctant = reluctant
 
-    def fall_silent(self) -> None:
+    def step_down(self) -> None:
         """Steps down and sits out elections for a while. Another call extends the pause.
 
         A leader asks a successor to campaign, so that it need not wait for the election timeout.
         """
-        successor = successor_of(self._core.status())
+        successor = pick_successor(self._core.status())
         if successor:
             self._core.nominate(successor)
-            self._pump()
+            self._drain_ready()
         self._silent_until_tick = self._tick_count + self._patience.silent_ticks
-        self._show(self._shown.term)
+        self._report_role(self._shown.term)
 
     # -- appends ----------------------------------------------------------------------------------
 
-    def _receive_append(self, peer: int, append: Append) -> None:
+    def _receive_append(self, peer: int, append: QueuedAppend) -> None:
         found = self._inbox.add(peer, append)
         if isinstance(found, FutureBlock):
             self._alarm_about_clock(peer, found)
         elif found is not None:
             self._actions.append(found)
-        self._drain(peer)
+        self._drain_appends(peer)
 
     def _alarm_about_clock(self, peer: int, block: FutureBlock) -> None:
         if self._last_clock_alarm == (block.term, block.index):
@@ -449,12 +449,12 @@ class Consensus:
         detail = f"block for index {block.index} is {ahead_ms} ms ahead of this node's clock"
         self._actions.append(Alarm(AlarmKind.BLOCK_FROM_THE_FUTURE, peer, block.term, detail))
 
-    def _drain(self, peer: int) -> None:
+    def _drain_appends(self, peer: int) -> None:
         """Passes the peer's queued appends to the Raft core, stopping at the first unvalidated
         one.
         """
         while (item := self._inbox.next(peer)) is not None:
-            if isinstance(item, Check):
+            if isinstance(item, CheckBlocks):
                 self._actions.append(item)
                 return
             if isinstance(item, FutureBlock):
@@ -466,33 +466,33 @@ class Consensus:
         try:
             self._core.step(peer, frame)
         except RaftFrameError as error:
-            self._actions.append(Refused(peer, error.reason, str(error)))
-        self._pump()
+            self._actions.append(FrameRejected(peer, error.reason, str(error)))
+        self._drain_ready()
 
     # -- Ready processing -------------------------------------------------------------------------
 
-    def _pump(self) -> None:
+    def _drain_ready(self) -> None:
         while (ready := self._core.ready()) is not None:
-            self._take(ready)
+            self._handle_ready(ready)
             if self._chain.next_change:
-                self._candidature.heed(self._core_role)
+                self._candidature.on_committed(self._core_role)
         # The core may need entries fetched even when there is no Ready.
         if self._leader_id == self._raft_id and (wanted := self._core.wanted()):
-            self._actions += starmap(Fetch, wanted)
+            self._actions += starmap(FetchEntries, wanted)
 
-    def _take(self, ready: Ready) -> None:
-        self._note_roles(ready)
+    def _handle_ready(self, ready: Ready) -> None:
+        self._update_role(ready)
         if messages := ready.messages_now:
             self._send(messages)
         self._write(ready)
         if committed := ready.committed:
             self._commit(committed)
         if wanted := ready.wanted:
-            self._actions += starmap(Fetch, wanted)
+            self._actions += starmap(FetchEntries, wanted)
         if reads := ready.read_states:
             self._actions += starmap(ReadReady, reads)
 
-    def _note_roles(self, ready: Ready) -> None:
+    def _update_role(self, ready: Ready) -> None:
         hard_state, soft_state = ready.hard_state, ready.soft_state
         term = self._shown.term if hard_state is None else max(self._shown.term, hard_state[0])
         if soft_state is None and term == self._shown.term:
@@ -501,13 +501,13 @@ class Consensus:
             if self._leader_id:
                 self._leaderless_tick = self._tick_count
             self._leader_id, self._core_role = soft_state
-        self._show(term)
+        self._report_role(term)
 
-    def _show(self, term: int) -> None:
+    def _report_role(self, term: int) -> None:
         role, leader_id = _ROLES[self._core_role], self._leader_id
-        if self._is_silent():
+        if self._is_stepped_down():
             role, leader_id = Role.FOLLOWER, 0
-        shown = Changed(role, term, leader_id)
+        shown = RoleChanged(role, term, leader_id)
         if shown == self._shown:
             return
         self._own_first_index = None
@@ -516,20 +516,20 @@ class Consensus:
         self._shown = shown
         self._actions.append(shown)
 
-    def _is_silent(self) -> bool:
+    def _is_stepped_down(self) -> bool:
         return self._tick_count < self._silent_until_tick and self._core_role == RaftRole.LEADER
 
     def _send(self, messages: Sequence[tuple[int, bool, bytes]]) -> None:
-        unsaid = self._unsaid()
+        unsaid = self._suppressed_types()
         for to, bulk, frame in messages:
             if frame[MESSAGE_TYPE_OFFSET] not in unsaid:
                 self._actions.append(Send(to, bulk, self._sent.trim(to, frame)))
 
-    def _unsaid(self) -> frozenset[int]:
+    def _suppressed_types(self) -> frozenset[int]:
         """Returns the Raft message types that this node must not send now, because it has stepped
         down, is letting others campaign first, or may be stale.
         """
-        if self._is_silent():
+        if self._is_stepped_down():
             return LEADER_MESSAGE_BYTES
         if self._doubt is not None:
             unsaid = suppressed_while_stale(self._doubt, self._shown.term, self.log_end)
@@ -549,10 +549,10 @@ class Consensus:
         if persist is not None:
             self._actions.append(persist)
         else:
-            self._release(0)
+            self._send_after_persist(0)
 
-    def _release(self, number: int) -> None:
-        written = self._writes.finish(number)
+    def _send_after_persist(self, number: int) -> None:
+        written = self._writes.pop_durable(number)
         if written:
             self._core.on_persist(written[-1].number)
         for one in written:
@@ -581,12 +581,12 @@ class Consensus:
             self.may_propose = True
             self._actions.append(MayPropose(self._shown.term))
 
-    def _watch_progress(self) -> None:
+    def _check_progress(self) -> None:
         """Makes a leader that has committed nothing for too long step down and sit out elections,
         and ends that pause when it expires.
         """
         if self._silent_until_tick == self._tick_count:
-            self._show(self._shown.term)
+            self._report_role(self._shown.term)
             self._allow_proposals()
         waits = self._chain.last > self._commit_index
         if self.role is not Role.LEADER or not waits:
@@ -596,4 +596,4 @@ class Consensus:
             self._actions.append(
                 Alarm(AlarmKind.STALLED_LEADER, self._raft_id, self._shown.term, detail)
             )
-            self.fall_silent()
+            self.step_down()

@@ -49,7 +49,7 @@ class ReadBatcher:
         self._next.append(future)
         if not self._context and len(self._next) == 1:
             # Deferred, so that other reads in this loop iteration join the round.
-            asyncio.get_running_loop().call_soon(self._begin)
+            asyncio.get_running_loop().call_soon(self._start_round)
         try:
             async with asyncio.timeout(READ_INDEX_TIMEOUT_S):
                 return await future
@@ -58,7 +58,7 @@ class ReadBatcher:
                 "timed out waiting for a quorum to confirm the read index"
             ) from error
 
-    def answered(self, context: bytes, index: int) -> None:
+    def complete_round(self, context: bytes, index: int) -> None:
         """Completes the reads of the round with this context and starts the next round."""
         if context != self._context:
             return
@@ -66,14 +66,14 @@ class ReadBatcher:
             if not future.done():
                 future.set_result(index)
         self._asked = []
-        self._end()
+        self._end_round()
         if self._next:
-            self._begin()
+            self._start_round()
 
     def leader_changed(self) -> None:
         """Retries the current round, since the old leader will not respond."""
         if self._context:
-            self._begin()
+            self._start_round()
 
     def close(self) -> None:
         """Fails all waiting reads with NoQuorumError."""
@@ -81,21 +81,21 @@ class ReadBatcher:
             if not future.done():
                 future.set_exception(NoQuorumError("the node is shutting down"))
         self._asked, self._next = [], []
-        self._end()
+        self._end_round()
 
-    def _begin(self) -> None:
-        self._end()
+    def _start_round(self) -> None:
+        self._end_round()
         self._asked = [future for future in (*self._asked, *self._next) if not future.done()]
         self._next = []
         if not self._asked:
             return
         self._context = next(self._contexts).to_bytes(_CONTEXT_BYTES, "little")
-        self._retry = asyncio.get_running_loop().call_later(READ_INDEX_RETRY_S, self._begin)
+        self._retry = asyncio.get_running_loop().call_later(READ_INDEX_RETRY_S, self._start_round)
         # If there is no leader, or it is not ready, the timer retries.
         with contextlib.suppress(RaftRefused):
             self._ask(self._context)
 
-    def _end(self) -> None:
+    def _end_round(self) -> None:
         self._context = b""
         if self._retry is not None:
             self._retry.cancel()

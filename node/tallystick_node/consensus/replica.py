@@ -1,7 +1,7 @@
 """The Raft replica, which connects the consensus layer to disk, network and clock.
 
 The consensus shell (raft_driver.py) makes the decisions, and the replica executes them. Each input
-is one call into the shell, followed by `_carry_out`, which runs the resulting actions in order:
+is one call into the shell, followed by `_run_actions`, which runs the resulting actions in order:
 
     Send → peers          Persist → log writer     Check → block checker
     Commit → listeners    Fetch → log reader       ReadReady → waiting reads
@@ -30,18 +30,18 @@ from tallystick_node.consensus.actions import (
     Action,
     Alarm,
     BadBlock,
-    Changed,
-    Check,
+    CheckBlocks,
     Commit,
     CommittedEntry,
-    Fetch,
+    FetchEntries,
+    FrameRejected,
     MayPropose,
     OnCommitted,
     OnLeading,
     Persist,
     ReadReady,
-    Refused,
     Role,
+    RoleChanged,
     Send,
 )
 from tallystick_node.consensus.alarms import Alarms
@@ -54,7 +54,7 @@ from tallystick_node.consensus.persist import Persister
 from tallystick_node.consensus.raft_driver import Consensus
 from tallystick_node.consensus.read_index import ReadBatcher
 from tallystick_node.consensus.stale_replica import refresh_marker_forever
-from tallystick_node.consensus.status import PeerProgress, ReplicaStatus, export_forever, status_of
+from tallystick_node.consensus.status import PeerProgress, ReplicaStatus, export_forever, get_status
 from tallystick_node.environment import THIS_MACHINE, Environment, What
 from tallystick_node.errors import (
     NotLeaderError,
@@ -62,7 +62,7 @@ from tallystick_node.errors import (
     RefusedByPeerError,
     StartRefusedError,
 )
-from tallystick_node.fatal_errors import ExitCode, fatal, fatal_if_died
+from tallystick_node.fatal_errors import ExitCode, exit_if_task_failed, fatal
 from tallystick_node.limits import (
     FAST_PATH_VERIFY_BYTES,
     HEARTBEATS_TO_HAND_OVER,
@@ -76,12 +76,12 @@ from tallystick_node.limits import (
 )
 from tallystick_node.metrics import NodeMetrics
 from tallystick_node.peers.connections import Connections
-from tallystick_node.peers.health_probes import Clocks
+from tallystick_node.peers.health_probes import PeerHealth
 from tallystick_node.peers.identity import NodeIdentity
-from tallystick_node.peers.inbound_streams import Inlet, Taken
-from tallystick_node.peers.incarnations import companions, lost_peers
+from tallystick_node.peers.inbound_streams import DeliveryResult, InboundCallbacks
+from tallystick_node.peers.incarnations import accepting_peers, lost_peers
 from tallystick_node.peers.node_recovery import NO_OPERATORS, Operators
-from tallystick_node.peers.transport import LinkEvents
+from tallystick_node.peers.transport import PeerCallbacks
 from tallystick_node.process_setup import processor_count
 from tallystick_node.storage import LogEntry, Store
 from tallystick_node.throttle import Throttle
@@ -148,7 +148,7 @@ class Replica:
         self._room = asyncio.Event()
         self._role_changed = asyncio.Event()
         self._tasks: list[asyncio.Task[None]] = []
-        self._reads = ReadBatcher(self._ask_read_index)
+        self._reads = ReadBatcher(self._request_read_index)
         self._persist = Persister(store, metrics, self._on_durable, machine)
         self._checker = BlockChecker(
             identity,
@@ -165,7 +165,7 @@ class Replica:
         )
         self.alarm = self._alarms.alarm
         self.request_failed = self._alarms.request_failed
-        self.fitness = self._make_fitness()
+        self.fitness = self._make_eligibility()
         self.fitness.change_members(membership)
         self.links = connections(
             config,
@@ -174,9 +174,9 @@ class Replica:
             store,
             self.fitness,
             operators,
-            Inlet(self._deliver, self._wait_for_room),
-            LinkEvents(self._on_unreachable, self._on_refused, self.fitness.disowned_by),
-            self.fitness.vitals,
+            InboundCallbacks(self._deliver, self._wait_for_room),
+            PeerCallbacks(self._on_unreachable, self._on_refused, self.fitness.on_removed),
+            self.fitness.health_probe,
             sign_checkpoint,
         )
         gauges = metrics.replica
@@ -184,23 +184,23 @@ class Replica:
         gauges.commit_index.set_function(lambda: self._consensus.commit_index)
         gauges.applied_index.set_function(lambda: self._consensus.applied_index)
 
-    def _make_fitness(self) -> LeaderEligibility:
+    def _make_eligibility(self) -> LeaderEligibility:
         config, membership = self._config, self._membership
         return LeaderEligibility(
             config.raft_id,
             self._consensus,
-            Clocks(membership.majority, config.raft.max_clock_ahead_ms * _NS_PER_MS),
+            PeerHealth(membership.majority, config.raft.max_clock_ahead_ms * _NS_PER_MS),
             clock_ns=self._machine.clock_ns,
             monotonic_s=self._machine.monotonic_s,
-            sync_ns=lambda: self._persist.sync_ns,
-            act=self._input,
+            sync_ns=lambda: self._persist.median_fsync_ns,
+            act=self._feed_input,
             alarm=self._alarms.alarm,
             lead_with_any_clock=config.raft.lead_with_any_clock,
             directory=config.directory,
             peers=self._peers,
             lost=lost_peers(self._store, self._peers),
             proved_until=self._store.proved_until,
-            companions=companions(self._store, config.raft_id),
+            companions=accepting_peers(self._store, config.raft_id),
         )
 
     def _make_consensus(self, applied_index: int, applied_tip: ChainTip) -> Consensus:
@@ -234,9 +234,9 @@ class Replica:
         )
         patience = Timeouts(
             max_clock_ahead_ns=settings.max_clock_ahead_ms * _NS_PER_MS,
-            stalled_ticks=_ticks(STALLED_LEADER_S, settings.tick_ms),
-            silent_ticks=_ticks(NO_CAMPAIGN_S, settings.tick_ms),
-            reluctant_ticks=_ticks(RELUCTANT_S, settings.tick_ms),
+            stalled_ticks=_seconds_to_ticks(STALLED_LEADER_S, settings.tick_ms),
+            silent_ticks=_seconds_to_ticks(NO_CAMPAIGN_S, settings.tick_ms),
+            reluctant_ticks=_seconds_to_ticks(RELUCTANT_S, settings.tick_ms),
         )
         return Consensus(
             core,
@@ -256,7 +256,7 @@ class Replica:
 
         Args:
             committed: Called with each committed entry once, in log order. Report back via
-                `applied`.
+                `on_applied`.
             leading: Called with True once this node may propose, and with False when it is not the
                 leader, in which case its pending proposals may or may not commit.
         """
@@ -269,25 +269,25 @@ class Replica:
             AddressTakenError: The peer port is in use.
         """
         await self.links.open()
-        self.fitness.judge()
+        self.fitness.evaluate()
         self._tasks = [
             asyncio.create_task(self._tick_forever(), name="ticks"),
             asyncio.create_task(export_forever(self.status, self._metrics.replica), name="metrics"),
-            asyncio.create_task(self.fitness.run(self.links.ask_vitals), name="fitness"),
+            asyncio.create_task(self.fitness.run(self.links.probe_health), name="fitness"),
             asyncio.create_task(
                 refresh_marker_forever(
                     self._config.directory,
                     lambda: self._store.sync_count,
-                    self.fitness.is_original,
+                    self.fitness.is_known_current,
                 ),
                 name="original",
             ),
         ]
         for task in self._tasks:
-            task.add_done_callback(fatal_if_died)
-        self._carry_out()
+            task.add_done_callback(exit_if_task_failed)
+        self._run_actions()
 
-    async def hand_over(self) -> bool:
+    async def transfer_leadership(self) -> bool:
         """Transfers leadership to another voter and returns whether a transfer began.
 
         Waits until this node is no longer the leader, or for `TRANSFER_TIMEOUT_S`.
@@ -296,13 +296,13 @@ class Replica:
             return False
         raft = self._config.raft
         for _ in range(HEARTBEATS_TO_HAND_OVER):
-            if self._consensus.hand_over():
+            if self._consensus.transfer_leadership():
                 break
             # CheckQuorum marks each follower inactive until it responds again.
             await asyncio.sleep(raft.heartbeat_ticks * raft.tick_ms / 1000)
         else:
             return False
-        self._carry_out()
+        self._run_actions()
         try:
             async with asyncio.timeout(TRANSFER_TIMEOUT_S):
                 while self.role is Role.LEADER:
@@ -314,10 +314,10 @@ class Replica:
 
     async def stop(self) -> None:
         """Transfers leadership, closes peer connections and finishes pending writes."""
-        await self.hand_over()
+        await self.transfer_leadership()
         self._halted = True
         for task in self._tasks:
-            task.remove_done_callback(fatal_if_died)
+            task.remove_done_callback(exit_if_task_failed)
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
         self._reads.close()
@@ -339,12 +339,12 @@ class Replica:
         """
         if self._halted:
             raise NotLeaderError(0)
-        if not self.fitness.may_date_blocks():
-            self.fitness.judge()
+        if not self.fitness.may_timestamp_blocks():
+            self.fitness.evaluate()
             raise ProposalRefusedError("this node's clock is ahead of its peers' clocks")
         try:
             place = self._consensus.propose(block, tip)
-            self._carry_out()
+            self._run_actions()
         except ProposalDropped as error:
             raise ProposalRefusedError(str(error)) from error
         except NotLeaderError:
@@ -363,7 +363,7 @@ class Replica:
 
     def change_members(self, membership: Membership) -> None:
         """Switches to a new membership. Call this before passing the change's log entry to
-        `applied`.
+        `on_applied`.
         """
         self.links.change_members(membership)
         if membership.number == self._membership.number:
@@ -371,10 +371,10 @@ class Replica:
         self._membership = membership
         self._peers = membership.others(self._config.raft_id)
         self.fitness.change_members(membership)
-        self._input(self._consensus.change_members, membership.voters, membership.learners)
+        self._feed_input(self._consensus.change_members, membership.voters, membership.learners)
 
-    def applied(self, index: int) -> None:
-        self._input(self._consensus.applied, index)
+    def on_applied(self, index: int) -> None:
+        self._feed_input(self._consensus.on_applied, index)
 
     @property
     def tip(self) -> ChainTip:
@@ -425,7 +425,7 @@ class Replica:
         return self._alarms.recent()
 
     def status(self) -> ReplicaStatus:
-        return status_of(self._consensus, self._peers, self.links.is_connected)
+        return get_status(self._consensus, self._peers, self.links.is_connected)
 
     # -- inputs ------------------------------------------------------------------------------------
 
@@ -436,27 +436,27 @@ class Replica:
             await asyncio.sleep(max(0.0, due_s - self._loop.time()))
             # One tick, however late: time spent paused must not count toward timeouts.
             due_s = max(due_s, self._loop.time() - interval_s) + interval_s
-            self._input(self._consensus.tick)
+            self._feed_input(self._consensus.tick)
 
-    def _deliver(self, peer: int, frame: bytes) -> Taken:
+    def _deliver(self, peer: int, frame: bytes) -> DeliveryResult:
         """Passes a peer's frame to the consensus layer and reports how it was handled."""
         if frame[4:5] != _APPEND:
-            refused = self._input(self._consensus.receive, peer, frame, 0, peer=peer)
+            refused = self._feed_input(self._consensus.receive, peer, frame, 0, peer=peer)
         elif self._can_store(peer, len(frame)):
-            refused = self._input(self._receive_append, peer, frame, peer=peer)
+            refused = self._feed_input(self._receive_append, peer, frame, peer=peer)
         else:  # drop it, and Raft retries: waiting for disk space would also delay votes
-            return Taken.TAKEN
+            return DeliveryResult.TAKEN
         if refused:
-            return Taken.REFUSED
-        return Taken.TAKEN if self._has_room(peer) else Taken.FULL
+            return DeliveryResult.REFUSED
+        return DeliveryResult.TAKEN if self._has_room(peer) else DeliveryResult.FULL
 
     def _receive_append(self, peer: int, frame: bytes) -> None:
         consensus, now_ns = self._consensus, self._machine.clock_ns()
         is_small = len(frame) <= FAST_PATH_VERIFY_BYTES and self._machine.has_fast_paths
         if not (
-            is_small and consensus.receive_fast_path(peer, frame, now_ns, self._checker.passes)
+            is_small and consensus.receive_fast_path(peer, frame, now_ns, self._checker.is_valid)
         ):
-            consensus.receive(peer, frame, now_ns, self.fitness.taken_until_ns())
+            consensus.receive(peer, frame, now_ns, self.fitness.max_accepted_time_ns())
 
     def _can_store(self, peer: int, frame_bytes: int) -> bool:
         """Returns whether the disk has room for an append and everything queued before it."""
@@ -475,21 +475,21 @@ class Replica:
             await self._room.wait()
 
     def _on_checked(self, ticket: int, bad: BadBlock | None) -> None:
-        self._input(self._consensus.checked, ticket, bad)
+        self._feed_input(self._consensus.on_validated, ticket, bad)
         self._room.set()
 
     def _on_durable(self, number: int) -> None:
-        self._input(self._consensus.persisted, number)
+        self._feed_input(self._consensus.on_persisted, number)
 
     def _on_unreachable(self, peer: int) -> None:
-        self._input(self._consensus.unreachable, peer)
+        self._feed_input(self._consensus.on_unreachable, peer)
 
     def _on_fetched(self, low: int, entries: list[LogEntry]) -> None:
-        self._input(self._consensus.fetched, low, entries)
+        self._feed_input(self._consensus.on_fetched, low, entries)
 
-    def _ask_read_index(self, context: bytes) -> None:
+    def _request_read_index(self, context: bytes) -> None:
         self._consensus.read_index(context)
-        self._carry_out()
+        self._run_actions()
 
     def _on_refused(self, peer: int, why: str) -> None:
         """Halts the node because a peer knows it under a different incarnation, which means that it
@@ -502,7 +502,7 @@ class Replica:
         _log.error("refused by a peer", peer=peer, why=why)
         self._end_process("peers", error, ExitCode.REFUSED)
 
-    def _input(self, step: Callable[[*What], None], *what: *What, peer: int = 0) -> bool:
+    def _feed_input(self, step: Callable[[*What], None], *what: *What, peer: int = 0) -> bool:
         """Feeds one input to the consensus layer and runs the resulting actions.
 
         Returns whether a frame from `peer` was rejected.
@@ -511,13 +511,13 @@ class Replica:
             return False
         try:
             step(*what)
-            return self._carry_out(peer)
+            return self._run_actions(peer)
         except BaseException as error:  # noqa: BLE001 - includes Rust panics
             fatal("consensus", error)
 
     # -- outputs -----------------------------------------------------------------------------------
 
-    def _carry_out(self, peer: int = 0) -> bool:
+    def _run_actions(self, peer: int = 0) -> bool:
         """Runs the pending actions and returns whether a frame from `peer` was rejected."""
         if self._carrying_out or self._halted:
             return False  # re-entered from a callback: the outer loop continues
@@ -526,13 +526,13 @@ class Replica:
         try:
             while actions := self._consensus.take_actions():
                 for action in actions:
-                    refused |= type(action) is Refused and action.peer == peer
-                    self._do(action)
+                    refused |= type(action) is FrameRejected and action.peer == peer
+                    self._run_action(action)
         finally:
             self._carrying_out = False
         return refused
 
-    def _do(self, action: Action) -> None:
+    def _run_action(self, action: Action) -> None:
         match action:
             case Send():  # class patterns with arguments are several times slower
                 self.links.send(action.to, action.frame, bulk=action.bulk)
@@ -541,27 +541,27 @@ class Replica:
             case Commit():
                 for tell in self._on_committed:
                     tell(action.entries)
-            case Check():
+            case CheckBlocks():
                 self._checker.put(action)
-            case Fetch(peer=peer):
+            case FetchEntries(peer=peer):
                 self._old_log.fetch(action, is_for_newcomer=peer in self._membership.learners)
             case ReadReady(index, context):
-                self._reads.answered(context, index)
-            case Changed() | MayPropose() | Alarm() | Refused():
+                self._reads.complete_round(context, index)
+            case RoleChanged() | MayPropose() | Alarm() | FrameRejected():
                 self._report(action)
 
-    def _report(self, event: Changed | MayPropose | Alarm | Refused) -> None:
+    def _report(self, event: RoleChanged | MayPropose | Alarm | FrameRejected) -> None:
         match event:
-            case Changed():
-                self._change(event)
+            case RoleChanged():
+                self._on_role_changed(event)
             case MayPropose():
-                self._tell_leading(leading=True)
+                self._notify_leadership(leading=True)
             case Alarm():
                 self._alarms.alarm(event)
-            case Refused():
-                self._alarms.refused(event)
+            case FrameRejected():
+                self._alarms.on_frame_rejected(event)
 
-    def _change(self, changed: Changed) -> None:
+    def _on_role_changed(self, changed: RoleChanged) -> None:
         leads = changed.role is Role.LEADER
         self._metrics.replica.term.set(changed.term)
         self._metrics.replica.leader.set(leads)
@@ -570,11 +570,11 @@ class Replica:
         self._led = leads
         _log.info("leadership", leading=leads, term=changed.term, leader=changed.leader_id)
         if not leads:
-            self._tell_leading(leading=False)
+            self._notify_leadership(leading=False)
         self._reads.leader_changed()
         self._role_changed.set()
 
-    def _tell_leading(self, *, leading: bool) -> None:
+    def _notify_leadership(self, *, leading: bool) -> None:
         for tell in self._on_leading:
             tell(leading=leading)
 
@@ -587,5 +587,5 @@ def _read_all(store: Store, low: int, high: int) -> Sequence[LogEntry]:
     return found
 
 
-def _ticks(seconds: float, tick_ms: int) -> int:
+def _seconds_to_ticks(seconds: float, tick_ms: int) -> int:
     return max(1, round(seconds * 1000 / tick_ms))

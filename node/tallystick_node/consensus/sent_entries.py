@@ -27,7 +27,7 @@ _APPEND: Final = bytes([int(RaftMessageType.APPEND)])
 
 
 @dataclass(slots=True)
-class _Sent:
+class _SentRange:
     """The entries (low, high] that were sent to one follower in `term`."""
 
     term: int
@@ -40,7 +40,7 @@ class SentEntries:
     """Tracks which entries were sent to each follower, and removes them from later appends."""
 
     def __init__(self) -> None:
-        self._sent: dict[int, _Sent] = {}
+        self._sent: dict[int, _SentRange] = {}
 
     def trim(self, peer: int, frame: bytes) -> bytes:
         """Returns what to send instead of a frame from the core, and records it as sent."""
@@ -52,20 +52,20 @@ class SentEntries:
         sent = self._sent.get(peer)
         if sent is not None and sent.term == term:
             if sent.may_have_gap:
-                return _without_first(frame, count)
+                return _drop_first_entries(frame, count)
             if sent.low <= index <= sent.high:
                 repeated = min(count, sent.high - index)
                 sent.high = max(sent.high, index + count)
-                return _without_first(frame, repeated) if repeated else frame
-        self._sent[peer] = _Sent(term, index, index + count)
+                return _drop_first_entries(frame, repeated) if repeated else frame
+        self._sent[peer] = _SentRange(term, index, index + count)
         return frame
 
-    def unreachable(self, peer: int) -> None:
+    def on_unreachable(self, peer: int) -> None:
         """Reports that frames to `peer` may have been lost."""
         if sent := self._sent.get(peer):
             sent.may_have_gap = True
 
-    def rejected(self, peer: int, index: int) -> None:
+    def on_rejected(self, peer: int, index: int) -> None:
         """Reports that `peer` lacks the entry at `index`, so that entries may be sent again.
 
         A rejection outside the sent range is a late response to an earlier probe.
@@ -75,7 +75,7 @@ class SentEntries:
             del self._sent[peer]
 
 
-def _without_first(frame: bytes, dropped: int) -> bytes:
+def _drop_first_entries(frame: bytes, dropped: int) -> bytes:
     """Returns an append without its first `dropped` entries, which must be at least one."""
     start, count, address, term, _, index, end = _HEADER.unpack_from(frame)
     kept_at, payloads_at = (_HEADER.size + each * _ENTRY.size for each in (dropped, count))

@@ -75,20 +75,22 @@ def is_copy(directory: Path) -> bool:
 
     If not, refreshes the marker.
     """
-    if _names_itself(directory / DATABASE_DIRECTORY / ORIGINAL_FILE) and _was_original(directory):
-        note_original(directory)
+    if _marker_matches_inode(
+        directory / DATABASE_DIRECTORY / ORIGINAL_FILE
+    ) and _legacy_marker_matches(directory):
+        mark_original(directory)
         return False
     return True
 
 
-def note_original(directory: Path) -> bool:
+def mark_original(directory: Path) -> bool:
     """Marks the directory as not being a copy, and returns whether the write succeeded."""
     path = directory / DATABASE_DIRECTORY / ORIGINAL_FILE
     unfinished = path.with_suffix(".new")
     try:
         unfinished.unlink(missing_ok=True)
         with unfinished.open("xb") as file:
-            file.write("{} {}\n".format(*_name(unfinished)).encode())
+            file.write("{} {}\n".format(*_file_identity(unfinished)).encode())
             file.flush()
             os.fsync(file.fileno())
         unfinished.rename(path)
@@ -99,7 +101,7 @@ def note_original(directory: Path) -> bool:
     return True
 
 
-def note_copy(directory: Path) -> None:
+def mark_copy(directory: Path) -> None:
     """Marks a new directory, so that its node starts as a possibly stale replica.
 
     Raises:
@@ -114,11 +116,11 @@ def is_new(directory: Path) -> bool:
     return path.exists() and path.read_bytes() == _NEW
 
 
-def votes_again(directory: Path) -> bool:
+def may_vote_again(directory: Path) -> bool:
     """Returns whether a recovered node has caught up and may vote, judging by its directory
     alone.
     """
-    return _names_itself(directory / DATABASE_DIRECTORY / ORIGINAL_FILE)
+    return _marker_matches_inode(directory / DATABASE_DIRECTORY / ORIGINAL_FILE)
 
 
 async def refresh_marker_forever(
@@ -134,11 +136,11 @@ async def refresh_marker_forever(
         await asyncio.sleep(ORIGINAL_INTERVAL_S)
         count = sync_count()
         if count != noted and is_original():
-            await asyncio.to_thread(note_original, directory)
+            await asyncio.to_thread(mark_original, directory)
             noted = count
 
 
-def _names_itself(path: Path) -> bool:
+def _marker_matches_inode(path: Path) -> bool:
     """Returns whether a marker file is absent or is not a copy: the birth time or inode number
     stored in it matches its own.
     """
@@ -148,16 +150,16 @@ def _names_itself(path: Path) -> bool:
         return True
     except ValueError:
         return False
-    inode_now, made_now_ns = _name(path)
+    inode_now, made_now_ns = _file_identity(path)
     return made_ns == made_now_ns if made_ns and made_now_ns else inode == inode_now
 
 
-def _name(path: Path) -> tuple[int, int]:
+def _file_identity(path: Path) -> tuple[int, int]:
     """Returns a file's inode number and birth time in ns (0 if unavailable)."""
-    return path.stat().st_ino, _made_ns(path)
+    return path.stat().st_ino, _birth_time_ns(path)
 
 
-def _made_ns(path: Path) -> int:
+def _birth_time_ns(path: Path) -> int:
     answer = ctypes.create_string_buffer(_ANSWER_BYTES)
     try:
         failed = ctypes.CDLL(None).statx(_AT_FDCWD, os.fsencode(path), 0, _BIRTH, answer)
@@ -167,7 +169,7 @@ def _made_ns(path: Path) -> int:
     return 0 if failed or not known & _BIRTH else seconds * 1_000_000_000 + nanoseconds
 
 
-def _was_original(directory: Path) -> bool:
+def _legacy_marker_matches(directory: Path) -> bool:
     """Returns whether the copy-detection file that earlier releases wrote is absent or shows that
     the directory is not a copy.
 
@@ -184,14 +186,17 @@ def _was_original(directory: Path) -> bool:
         return True
     except ValueError:
         return False
-    if newer.exists() and _made_ns(path) > _made_ns(newer):
+    if newer.exists() and _birth_time_ns(path) > _birth_time_ns(newer):
         return False
     found = incarnation.stat()
     if (inode, place) != (found.st_ino, (directory / DATABASE_DIRECTORY / MARK_FILE).stat().st_ino):
         return False
-    if not _made_ns(path):
+    if not _birth_time_ns(path):
         return found.st_ctime_ns == changed_ns
-    return _made_ns(path) <= path.stat().st_mtime_ns and _made_ns(incarnation) <= changed_ns
+    return (
+        _birth_time_ns(path) <= path.stat().st_mtime_ns
+        and _birth_time_ns(incarnation) <= changed_ns
+    )
 
 
 class StaleReplicaGuard:
@@ -212,18 +217,18 @@ class StaleReplicaGuard:
         return self._others | self._members
 
     @property
-    def silent(self) -> tuple[int, ...]:
+    def unreported_peers(self) -> tuple[int, ...]:
         """The peers that have not reported their term and log position yet."""
-        return tuple(sorted(self.peers - self._heard.keys() - self._removed))
+        return tuple(sorted(self.peers - self._heard.keys() - self._removed_peers))
 
     @property
-    def _removed(self) -> frozenset[int]:
+    def _removed_peers(self) -> frozenset[int]:
         return frozenset.intersection(*self._heard.values()) if self._heard else frozenset()
 
-    def change_others(self, others: Collection[int]) -> None:
+    def set_peers(self, others: Collection[int]) -> None:
         self._others = frozenset(others)
 
-    def heard(
+    def record_response(
         self,
         peer: int,
         term: int,
@@ -237,7 +242,7 @@ class StaleReplicaGuard:
         one counts only if it adds the removal of a peer that is still awaited.
         """
         known = self._heard.get(peer)
-        awaited = frozenset(removed).intersection(self.silent)
+        awaited = frozenset(removed).intersection(self.unreported_peers)
         if peer in self.peers and (known is None or not awaited <= known):
             self._heard[peer] = frozenset(removed) | (known or frozenset())
             self._members.update(members)
@@ -248,13 +253,13 @@ class StaleReplicaGuard:
         """Returns whether this node can follow a leader of `term` without contradicting a vote that
         it may have forgotten.
         """
-        return not self.silent and term >= self._term
+        return not self.unreported_peers and term >= self._term
 
-    def allows(self, term: int, log_end: LogEnd) -> bool:
+    def may_vote(self, term: int, log_end: LogEnd) -> bool:
         """Returns whether this node may vote in `term` for a log that ends at `log_end`."""
-        return not self.silent and term > self._term and log_end >= self._furthest
+        return not self.unreported_peers and term > self._term and log_end >= self._furthest
 
-    def is_over(self, applied_end: LogEnd) -> bool:
+    def is_complete(self, applied_end: LogEnd) -> bool:
         """Returns whether this node has applied enough of the log to take full part in
         elections.
         """
@@ -262,4 +267,4 @@ class StaleReplicaGuard:
 
     def has_caught_up(self, log_end: LogEnd) -> bool:
         """Returns whether all peers have reported and none was ahead of `log_end`."""
-        return not self.silent and log_end >= self._furthest
+        return not self.unreported_peers and log_end >= self._furthest

@@ -46,7 +46,7 @@ class ReplicaStatus:
     learner_count: int
 
 
-def status_of(
+def get_status(
     consensus: Consensus, peers: Iterable[int], is_connected: Callable[[int], bool]
 ) -> ReplicaStatus:
     status = consensus.status()

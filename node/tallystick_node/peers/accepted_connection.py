@@ -7,7 +7,7 @@ import ssl
 from collections.abc import Awaitable, Callable, Coroutine
 
 from tallystick_node.peers.direct_connections import DirectConnection
-from tallystick_node.peers.inbound_streams import InboundStreams, Inlet, Taken
+from tallystick_node.peers.inbound_streams import DeliveryResult, InboundCallbacks, InboundStreams
 from tallystick_node.peers.wire import (
     ADDRESS_REQUEST,
     ADDRESSES,
@@ -37,7 +37,7 @@ class AcceptedConnection:
     def __init__(
         self,
         open_lanes: InboundStreams,
-        inlet: Inlet,
+        inlet: InboundCallbacks,
         vitals: Callable[[], bytes],
         signed: Callable[[int], Awaitable[bytes]],
     ) -> None:
@@ -45,7 +45,7 @@ class AcceptedConnection:
 
         `vitals` answers a health probe, and `signed` returns a signed checkpoint for a tree size.
         """
-        self.link = DirectConnection(self._take)
+        self.link = DirectConnection(self._on_message)
         self.admitted = asyncio.Event()
         self._open_lanes = open_lanes
         self._inlet = inlet
@@ -56,10 +56,10 @@ class AcceptedConnection:
         self._awaits_addresses = False
         self._task: asyncio.Task[None] | None = None
 
-    def _take(self, message: bytes) -> None:
+    def _on_message(self, message: bytes) -> None:
         if not self._peer:
             if self._task is None:
-                self._start(self._greet(message))
+                self._start(self._handle_hello(message))
             else:
                 self._refuse(
                     Refusal.BAD_FRAME, "received a frame before the handshake was complete"
@@ -75,13 +75,13 @@ class AcceptedConnection:
             self._open_lanes.announced(self._peer, message.removeprefix(ADDRESSES))
         else:
             taken = self._inlet.take(self._peer, message)
-            if taken is Taken.REFUSED:
+            if taken is DeliveryResult.REFUSED:
                 self._refuse(Refusal.BAD_FRAME, "invalid Raft frame")
-            elif taken is Taken.FULL:
+            elif taken is DeliveryResult.FULL:
                 self.link.pause()
                 self._start(self._wait_for_room())
 
-    async def _greet(self, message: bytes) -> None:
+    async def _handle_hello(self, message: bytes) -> None:
         lane, hello = LANES.get(message[:1]), Hello.decode(message[1:])
         certificate = ssl.DER_cert_to_PEM_cert(self.link.certificate).encode("ascii")
         try:

@@ -9,7 +9,7 @@ Anyone may offer a certificate; the sender's identity does not matter. A node ac
 3. A certificate for the keys that `tallystick node rekey` has staged, signed by a trusted CA.
 
 An operator can thus rotate the CA and renew all certificates without copying files to each machine.
-CAs that operators have retired are removed from the node's file (`drop`). Each change is also
+CAs that operators have retired are removed from the node's file (`remove_cas`). Each change is also
 written to the key backup, if that is next to the node's directory.
 """
 
@@ -26,12 +26,12 @@ from cryptography.hazmat.primitives.serialization import Encoding
 
 from tallystick_ledger.governance.members_file import History
 from tallystick_node.admin.key_backup import refresh_certificates
-from tallystick_node.admin.key_rotation import take_certificate
+from tallystick_node.admin.key_rotation import save_certificate
 from tallystick_node.directory_sync import replace_file
 from tallystick_node.limits import MEMBERS_CHECK_S
 from tallystick_node.peers.certificates import (
     current_certificate,
-    is_good_certificate,
+    is_valid_certificate,
     trusted_authorities,
 )
 from tallystick_node.peers.identity import CA_CERTIFICATE_FILE, NodeIdentity
@@ -46,7 +46,7 @@ class CertificateUpdates:
         self._identity = identity
         self._writing = threading.Lock()
 
-    def take(self, certificates: Sequence[bytes], named: Collection[bytes]) -> int:
+    def install(self, certificates: Sequence[bytes], named: Collection[bytes]) -> int:
         """Installs the valid certificates and returns how many are in use.
 
         Args:
@@ -57,9 +57,9 @@ class CertificateUpdates:
             OSError: A file cannot be written.
         """
         with self._writing:
-            return sum(self._take(each, named) for each in certificates)
+            return sum(self._install_one(each, named) for each in certificates)
 
-    async def follow(self, history: Callable[[], History]) -> None:
+    async def watch_retired_cas(self, history: Callable[[], History]) -> None:
         """Removes CAs as operators retire them, until cancelled."""
         seen = warned = 0
         while True:
@@ -67,7 +67,7 @@ class CertificateUpdates:
             if len(known.steps) > seen:
                 count = len(known.steps)
                 try:
-                    await asyncio.to_thread(self.drop, known.ended)
+                    await asyncio.to_thread(self.remove_cas, known.ended)
                     seen = count
                 except OSError:
                     if warned != count:
@@ -75,25 +75,25 @@ class CertificateUpdates:
                     warned = count
             await asyncio.sleep(MEMBERS_CHECK_S)
 
-    def drop(self, ended: Collection[bytes]) -> None:
+    def remove_cas(self, ended: Collection[bytes]) -> None:
         """Stops trusting the CAs with these fingerprints, unless none would remain.
 
         Raises:
             OSError: The CA file cannot be written.
         """
         with self._writing:
-            known = self._authorities()
+            known = self._trusted_cas()
             left = [each for each in known if each.fingerprint(SHA256()) not in ended]
             if left and len(left) < len(known):
                 self._write(left)
                 _log.warning("operators retired a certificate authority", left=len(left))
 
-    def _take(self, content: bytes, named: Collection[bytes]) -> bool:
+    def _install_one(self, content: bytes, named: Collection[bytes]) -> bool:
         try:
             offered = x509.load_der_x509_certificate(content)
         except ValueError:
             return False
-        known = self._authorities()
+        known = self._trusted_cas()
         if offered in known:
             return True
         if offered.fingerprint(SHA256()) not in named:
@@ -106,21 +106,21 @@ class CertificateUpdates:
         identity, pem = self._identity, offered.public_bytes(Encoding.PEM)
         key, authorities = identity.member.transport_identity, trusted_authorities(identity)
         now = x509.load_pem_x509_certificate(current_certificate(identity))
-        if offered == now or take_certificate(
+        if offered == now or save_certificate(
             identity.certificate_path.parent.parent, pem, authorities
         ):
             return True
         is_newer = offered.not_valid_after_utc > now.not_valid_after_utc
         has_begun = offered.not_valid_before_utc.timestamp() <= time.time()
-        is_same = _names(offered) == _names(now)
-        is_good = is_good_certificate(pem, key, authorities)
+        is_same = _alternative_names(offered) == _alternative_names(now)
+        is_good = is_valid_certificate(pem, key, authorities)
         if not (is_newer and has_begun and is_same and is_good):
             return False
         self._install(identity.certificate_path, pem)
         _log.info("the certificate was renewed", until=str(offered.not_valid_after_utc.date()))
         return True
 
-    def _authorities(self) -> list[x509.Certificate]:
+    def _trusted_cas(self) -> list[x509.Certificate]:
         return x509.load_pem_x509_certificates(trusted_authorities(self._identity))
 
     def _write(self, authorities: Iterable[x509.Certificate]) -> None:
@@ -135,7 +135,7 @@ class CertificateUpdates:
             _log.warning("the key backup has outdated certificates", why=str(error))
 
 
-def _names(certificate: x509.Certificate) -> bytes:
+def _alternative_names(certificate: x509.Certificate) -> bytes:
     """Returns a certificate's encoded subject alternative names, or b"" if none."""
     try:
         found = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName)

@@ -66,7 +66,7 @@ def _are_certificates(content: bytes) -> bool:
 
 def seconds_left(identity: NodeIdentity) -> float:
     """Returns the seconds until the node's certificate expires, negative if expired."""
-    return _ends_s(current_certificate(identity)) - time.time()
+    return _expiry_s(current_certificate(identity)) - time.time()
 
 
 def ca_seconds_left(identity: NodeIdentity) -> float:
@@ -74,11 +74,11 @@ def ca_seconds_left(identity: NodeIdentity) -> float:
 
     Negative if that CA has expired or is no longer trusted.
     """
-    return _ca_ends_s(current_certificate(identity), trusted_authorities(identity)) - time.time()
+    return _ca_expiry_s(current_certificate(identity), trusted_authorities(identity)) - time.time()
 
 
 @lru_cache(maxsize=16)
-def _ca_ends_s(certificate_pem: bytes, ca_pem: bytes) -> float:
+def _ca_expiry_s(certificate_pem: bytes, ca_pem: bytes) -> float:
     top = x509.load_pem_x509_certificates(certificate_pem)[-1]
     issuers = [each for each in x509.load_pem_x509_certificates(ca_pem) if is_issued_by(top, each)]
     return max((each.not_valid_after_utc.timestamp() for each in issuers), default=0.0)
@@ -116,7 +116,7 @@ def server_credentials(
     )
 
 
-class LinkCertificates:
+class TlsContexts:
     """TLS contexts for direct connections, rebuilt when the certificates change."""
 
     def __init__(self, identity: NodeIdentity) -> None:
@@ -127,29 +127,29 @@ class LinkCertificates:
         """
         self._identity = identity
         self._served = current_certificate(identity), trusted_authorities(identity)
-        self._contexts = _link_contexts(identity, *self._served)
+        self._contexts = _build_tls_contexts(identity, *self._served)
 
-    def listening(self) -> ssl.SSLContext:
+    def for_inbound_peers(self) -> ssl.SSLContext:
         """Returns the context for accepting peers, which requires a client certificate."""
-        return self._newest()[0]
+        return self._current_contexts()[0]
 
-    def dialling(self) -> ssl.SSLContext:
-        return self._newest()[1]
+    def for_outbound_peers(self) -> ssl.SSLContext:
+        return self._current_contexts()[1]
 
-    def serving(self) -> ssl.SSLContext:
+    def for_clients(self) -> ssl.SSLContext:
         """Returns the context for accepting clients, which need no certificate."""
-        return self._newest()[2]
+        return self._current_contexts()[2]
 
-    def _newest(self) -> tuple[ssl.SSLContext, ssl.SSLContext, ssl.SSLContext]:
+    def _current_contexts(self) -> tuple[ssl.SSLContext, ssl.SSLContext, ssl.SSLContext]:
         found = current_certificate(self._identity), trusted_authorities(self._identity)
         if found != self._served:
             with suppress(OSError, ssl.SSLError):  # keep the previous contexts
-                self._contexts = _link_contexts(self._identity, *found)
+                self._contexts = _build_tls_contexts(self._identity, *found)
                 self._served = found
         return self._contexts
 
 
-def _link_contexts(
+def _build_tls_contexts(
     identity: NodeIdentity, certificate_pem: bytes, authorities: bytes
 ) -> tuple[ssl.SSLContext, ssl.SSLContext, ssl.SSLContext]:
     listening, serving = (ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER) for _ in range(2))
@@ -211,13 +211,13 @@ def _certificate_file(identity: NodeIdentity) -> bytes:
 
 
 def _is_usable(certificate_pem: bytes, identity: NodeIdentity) -> bool:
-    return is_good_certificate(
+    return is_valid_certificate(
         certificate_pem, identity.member.transport_identity, trusted_authorities(identity)
     )
 
 
 @lru_cache(maxsize=16)
-def is_good_certificate(certificate_pem: bytes, key: bytes, ca_pem: bytes) -> bool:
+def is_valid_certificate(certificate_pem: bytes, key: bytes, ca_pem: bytes) -> bool:
     """Returns whether a certificate is for `key` and chains to a CA in `ca_pem`."""
     try:
         chain = x509.load_pem_x509_certificates(certificate_pem)
@@ -248,5 +248,5 @@ def is_issued_by(certificate: x509.Certificate, authority: x509.Certificate) -> 
 
 
 @lru_cache(maxsize=16)
-def _ends_s(certificate_pem: bytes) -> float:
+def _expiry_s(certificate_pem: bytes) -> float:
     return x509.load_pem_x509_certificate(certificate_pem).not_valid_after_utc.timestamp()

@@ -13,16 +13,16 @@ from tallystick_node.config import NodeConfig
 from tallystick_node.errors import ConfigError
 from tallystick_node.limits import DEPARTURE_S, OLD_KEYS_S
 from tallystick_node.peers.announced_addresses import AnnouncedAddresses
-from tallystick_node.peers.certificates import LinkCertificates
+from tallystick_node.peers.certificates import TlsContexts
 from tallystick_node.peers.handshake import Handshakes
 from tallystick_node.peers.health_probes import HealthProbe
 from tallystick_node.peers.identity import NodeIdentity
-from tallystick_node.peers.inbound_streams import InboundStreams, Inlet
+from tallystick_node.peers.inbound_streams import InboundCallbacks, InboundStreams
 from tallystick_node.peers.incarnations import Incarnations
-from tallystick_node.peers.node_recovery import Operators, Recoveries, Witness
+from tallystick_node.peers.node_recovery import LocalNodeView, Operators, RecoveryHandler
 from tallystick_node.peers.restore_epochs import RestoreEpoch
 from tallystick_node.peers.service import PeerServer
-from tallystick_node.peers.transport import LinkEvents, Transport
+from tallystick_node.peers.transport import PeerCallbacks, Transport
 from tallystick_node.storage import Store
 
 _log = structlog.get_logger(__name__)
@@ -37,10 +37,10 @@ class Connections(Transport):
         identity: NodeIdentity,
         membership: Membership,
         store: Store,
-        witness: Witness,
+        witness: LocalNodeView,
         operators: Operators,
-        inlet: Inlet,
-        events: LinkEvents,
+        inlet: InboundCallbacks,
+        events: PeerCallbacks,
         vitals: Callable[[], HealthProbe],
         sign_checkpoint: Callable[[int], Awaitable[bytes]],
     ) -> None:
@@ -62,7 +62,7 @@ class Connections(Transport):
         self._reported: dict[int, Membership] = {}  # each peer's own node table
         self._is_closed = False
         self._lineage = lineage = RestoreEpoch(identity, vitals(), membership, operators)
-        pins, certificates = Incarnations(store), LinkCertificates(identity)
+        pins, certificates = Incarnations(store), TlsContexts(identity)
         self._proofs = Handshakes(identity, membership)
         self._announced = announced = AnnouncedAddresses(config)
         super().__init__(
@@ -75,9 +75,11 @@ class Connections(Transport):
             events,
             announced.own,
         )
-        self._open_lanes = InboundStreams((), lineage, pins, self.call_back, self._add_announced)
-        self._recoveries = Recoveries(
-            identity, membership, pins, witness, operators, self._open_lanes.end
+        self._open_lanes = InboundStreams(
+            (), lineage, pins, self.reconnect_now, self._add_announced
+        )
+        self._recoveries = RecoveryHandler(
+            identity, membership, pins, witness, operators, self._open_lanes.close_stream
         )
         self._server = PeerServer(
             identity,
@@ -86,7 +88,7 @@ class Connections(Transport):
             self._open_lanes,
             inlet,
             store.payload,
-            self._tell_vitals,
+            self._own_health_probe,
             sign_checkpoint,
             self._recoveries,
         )
@@ -122,22 +124,22 @@ class Connections(Transport):
         self._connect()
         self.start()
         for raft_id in gone - leaving.keys():
-            self._open_lanes.end(raft_id)
+            self._open_lanes.close_stream(raft_id)
 
     @property
-    def given_up_ns(self) -> int:
+    def excluded_by_restore_ns(self) -> int:
         """The time of the latest restore from backup that left out this node although it was still
         running, or 0.
         """
         return self._lineage.given_up_ns
 
-    async def ask_vitals(self, peer: int) -> bytes | None:
+    async def probe_health(self, peer: int) -> bytes | None:
         """Probes a peer, and connects to members that joined while this node was offline.
 
         One of those, or one that moved, may be the leader. A peer cannot override what the local
         log says about a node.
         """
-        answer = await super().ask_vitals(peer)
+        answer = await super().probe_health(peer)
         vitals = HealthProbe.decode(answer or b"")
         if vitals is not None and vitals.nodes and vitals.nodes != self._membership.rows:
             with suppress(LedgerError, ConfigError):
@@ -153,15 +155,15 @@ class Connections(Transport):
 
     def client_address(self, member: Member) -> str:
         """Returns the address to which clients are redirected for a member."""
-        return self._announced.config.client_address(member, self.connected_to(member.raft_id))
+        return self._announced.config.client_address(member, self.last_address(member.raft_id))
 
     def _add_announced(self, peer: int, announcement: bytes) -> None:
         if not self._is_closed and self._announced.add(peer, announcement):
             self._connect()
             self.start()
-            self.call_back(peer)
+            self.reconnect_now(peer)
 
-    def _tell_vitals(self) -> HealthProbe:
+    def _own_health_probe(self) -> HealthProbe:
         membership = self._membership
         return replace(self._vitals(), nodes=membership.rows if any(membership.revision) else b"")
 
@@ -194,21 +196,21 @@ class Connections(Transport):
             others |= self._given.peers(own)
         # later tables take precedence
         tables = (self._told.rows, self._given.rows, membership.rows)
-        self._proofs.accept((*others.values(), *membership.gone.values()), tables)
+        self._proofs.set_peers((*others.values(), *membership.gone.values()), tables)
         former = self._open_lanes.raft_ids
         self._open_lanes.change_members(others.values(), membership.gone)
         self.change_peers(others.values())
         if ended := dict(former.items() - self._open_lanes.raft_ids.items()):
-            asyncio.get_running_loop().call_later(OLD_KEYS_S, self._end_keys, ended)
+            asyncio.get_running_loop().call_later(OLD_KEYS_S, self._retire_keys, ended)
 
-    def _end_keys(self, raft_ids: Mapping[bytes, int]) -> None:
+    def _retire_keys(self, raft_ids: Mapping[bytes, int]) -> None:
         """Closes connections that use replaced keys, and forgets any membership learned from those
         peers.
         """
         if self._is_closed:
             return
-        self._open_lanes.end_keys(raft_ids)
-        self.end_keys(raft_ids.values())
+        self._open_lanes.close_by_keys(raft_ids)
+        self.close_by_keys(raft_ids.values())
         self._announced.forget(raft_ids.values())
         if self._teller in raft_ids.values():
             self._told = self._membership
@@ -217,16 +219,16 @@ class Connections(Transport):
 
     def _await_departure(self, leaving: Collection[int], index: int) -> None:
         loop = asyncio.get_running_loop()
-        loop.call_later(DEPARTURE_S, self._let_go, leaving, index)
+        loop.call_later(DEPARTURE_S, self._disconnect_removed, leaving, index)
 
-    def _let_go(self, leaving: Collection[int], index: int) -> None:
+    def _disconnect_removed(self, leaving: Collection[int], index: int) -> None:
         """Disconnects removed voters once their removal is durable and has a signed proof."""
         if self._vitals().durable_commit_index < index:
             self._await_departure(leaving, index)
             return
         for raft_id in leaving:
             self._staying.pop(raft_id, None)
-            self._open_lanes.end(raft_id)
+            self._open_lanes.close_stream(raft_id)
         self._connect()
 
     async def close(self) -> None:

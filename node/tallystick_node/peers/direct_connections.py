@@ -20,9 +20,9 @@ from tallystick_node.limits import (
     NEXT_ADDRESS_S,
     SILENT_LINK_S,
 )
-from tallystick_node.peers.certificates import LinkCertificates
+from tallystick_node.peers.certificates import TlsContexts
 from tallystick_node.peers.identity import node_name, transport_identity
-from tallystick_node.peers.tls import secure
+from tallystick_node.peers.tls import start_tls
 from tallystick_node.peers.wire import (
     ADDRESS_REQUEST,
     ADDRESSES,
@@ -114,7 +114,7 @@ class DirectConnection(asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         """Passes each complete message to the callback, and closes on a framing error."""
-        for message in self._cutter.cut(data):
+        for message in self._cutter.feed(data):
             if self._transport is not None and self._transport.is_closing():
                 return
             self._on_message(message)
@@ -130,7 +130,7 @@ class OutboundConnection:
     """The client side of a direct TLS connection to a peer."""
 
     def __init__(self) -> None:
-        self._link = DirectConnection(self._take)
+        self._link = DirectConnection(self._on_message)
         self.send = self._link.send
         self._hello: asyncio.Future[bytes | None] = asyncio.get_running_loop().create_future()
         self._announcement = b""
@@ -138,18 +138,18 @@ class OutboundConnection:
         self._asked: deque[tuple[asyncio.Future[bytes | None], float]] = deque()
         self._notes: dict[bytes, asyncio.Future[bytes | None]] = {}
 
-    async def open(
-        self, connection: socket.socket, certificates: LinkCertificates, peer: int
-    ) -> None:
+    async def open(self, connection: socket.socket, certificates: TlsContexts, peer: int) -> None:
         """Performs the TLS handshake and verifies that the certificate names `peer`.
 
         Raises:
             ssl.SSLError, OSError: The handshake failed.
         """
-        await secure(connection, self._link, certificates.dialling(), node_name(peer))
-        self._link.ended.add_done_callback(self._end)
+        await start_tls(connection, self._link, certificates.for_outbound_peers(), node_name(peer))
+        self._link.ended.add_done_callback(self._on_closed)
 
-    async def greet(self, lane: bytes, hello: Hello, announcement: bytes = b"") -> Hello | None:
+    async def exchange_hello(
+        self, lane: bytes, hello: Hello, announcement: bytes = b""
+    ) -> Hello | None:
         """Sends this node's hello and returns the peer's, or None if it is malformed.
 
         `announcement` has this node's addresses, and is sent once if the peer requests it.
@@ -162,7 +162,7 @@ class OutboundConnection:
         self._link.send(lane + hello.encode())
         answer = await self._hello
         if answer is None:
-            await self.until_ended()
+            await self.run_until_closed()
         return Hello.decode(answer)
 
     @property
@@ -178,7 +178,7 @@ class OutboundConnection:
     def waiting_bytes(self) -> int:
         return self._link.waiting_bytes
 
-    async def ask_vitals(self) -> bytes | None:
+    async def probe_health(self) -> bytes | None:
         """Sends a health probe and returns the response, or None if the connection closes.
 
         Closes the connection if an earlier probe is long overdue, because a suspended process keeps
@@ -192,14 +192,14 @@ class OutboundConnection:
         self._link.send(b"")
         return await answer
 
-    async def ask_note(self, size: int) -> bytes | None:
+    async def request_checkpoint(self, size: int) -> bytes | None:
         """Requests the peer's signed checkpoint for a tree size; None if disconnected."""
         key = size.to_bytes(SIZE_BYTES, "little")
         answer = self._notes.setdefault(key, asyncio.get_running_loop().create_future())
         self._link.send(key)
         return await asyncio.shield(answer)
 
-    async def until_ended(self) -> NoReturn:
+    async def run_until_closed(self) -> NoReturn:
         """Waits for the connection to close and raises the reason.
 
         Raises:
@@ -212,7 +212,7 @@ class OutboundConnection:
     def close(self) -> None:
         self._link.close()
 
-    def _take(self, message: bytes) -> None:
+    def _on_message(self, message: bytes) -> None:
         kind, body = message[:1], message[1:]
         if kind == HELLO and not self._hello.done():
             self._hello.set_result(body)
@@ -232,14 +232,14 @@ class OutboundConnection:
             self._refusal = PeerRefusalError(refusal, detail)
             self._link.close()
 
-    def _end(self, _: "asyncio.Future[Exception | None]") -> None:
+    def _on_closed(self, _: "asyncio.Future[Exception | None]") -> None:
         for future in (self._hello, *(asked for asked, _ in self._asked), *self._notes.values()):
             if not future.done():
                 future.set_result(None)
 
 
 async def dial(
-    certificates: LinkCertificates, peer: int, address: str, proof: bytes
+    certificates: TlsContexts, peer: int, address: str, proof: bytes
 ) -> OutboundConnection:
     """Opens a direct TLS connection to the peer port of the node with Raft id `peer`.
 
@@ -251,7 +251,7 @@ async def dial(
     """
     connection = await _connect(address)
     try:
-        await _introduce(connection, proof)
+        await _send_identity_proof(connection, proof)
         link = OutboundConnection()
         await link.open(connection, certificates, peer)
     except BaseException:
@@ -260,7 +260,7 @@ async def dial(
     return link
 
 
-async def _introduce(connection: socket.socket, proof: bytes) -> None:
+async def _send_identity_proof(connection: socket.socket, proof: bytes) -> None:
     """Sends proof of this node's identity before the TLS handshake. Raises
     DirectConnectionRejectedError unless the peer accepts it.
     """

@@ -28,7 +28,7 @@ BROKEN: Final = (aio.AioRpcError, aio.UsageError, asyncio.InvalidStateError)
 Call = aio.StreamUnaryCall[bytes, bytes]
 
 
-def channel_to(identity: NodeIdentity, raft_id: int, address: str) -> aio.Channel:
+def open_peer_channel(identity: NodeIdentity, raft_id: int, address: str) -> aio.Channel:
     """Returns a mutual-TLS gRPC channel that verifies the peer is node `raft_id`."""
     credentials = grpc.ssl_channel_credentials(
         trusted_authorities(identity), identity.key_pem, current_certificate(identity)
@@ -55,7 +55,7 @@ class GrpcStream:
         self._wake = asyncio.Event()
         self.waiting_bytes = 0
 
-    async def greet(self) -> Hello | None:
+    async def exchange_hello(self) -> Hello | None:
         """Returns the peer's hello, or None if it did not send one.
 
         Raises:
@@ -75,7 +75,7 @@ class GrpcStream:
         self.waiting_bytes += len(frame)
         self._wake.set()
 
-    async def ask_vitals(self) -> bytes | None:
+    async def probe_health(self) -> bytes | None:
         """Sends a health probe and returns the response, or None if the call fails."""
         call: aio.UnaryUnaryMultiCallable[bytes, bytes]
         call = self._channel.unary_unary(f"/{SERVICE}/{VITALS}")
@@ -88,7 +88,7 @@ class GrpcStream:
                 raise
             return None  # the channel was closed during the call
 
-    async def until_ended(self) -> None:
+    async def run_until_closed(self) -> None:
         """Writes queued frames until the stream ends, and raises the reason.
 
         Raises:

@@ -35,9 +35,9 @@ class Handshakes:
         self._keys: dict[int, list[bytes]] = {}
         # In arrival order, and per node, so that one node cannot evict another's proofs.
         self._seen: dict[int, dict[bytes, None]] = {}
-        self.accept(membership.others(identity.raft_id).values())
+        self.set_peers(membership.others(identity.raft_id).values())
 
-    def accept(self, nodes: Iterable[Member], tables: Iterable[bytes] = ()) -> None:
+    def set_peers(self, nodes: Iterable[Member], tables: Iterable[bytes] = ()) -> None:
         """Sets the peers whose proofs are accepted and derives the shared secrets.
 
         `tables` are node tables, which supply the next ledger keys of nodes in a key rotation.
@@ -57,21 +57,23 @@ class Handshakes:
                     self._keys.setdefault(node.raft_id, []).append(key)
         self._seen = {each: self._seen.get(each, {}) for each in self._keys}
 
-    def make(self, peer: int, *, is_next: bool = False) -> bytes:
+    def create_proof(self, peer: int, *, is_next: bool = False) -> bytes:
         """Returns a new proof of identity to send to `peer`. With `is_next`, the proof is for the
         key that the peer is rotating to.
         """
         keys = self._keys.get(peer)
         secret = self._secrets[keys[-1 if is_next else 0]] if keys else b""
-        return peer_handshake.prove(secret, self._own, os.urandom(peer_handshake.NONCE_BYTES))
+        return peer_handshake.create_proof(
+            secret, self._own, os.urandom(peer_handshake.NONCE_BYTES)
+        )
 
-    def has_next(self, peer: int) -> bool:
+    def has_next_key(self, peer: int) -> bool:
         """Returns whether `peer` has a next key because of a pending key rotation."""
         return len(self._keys.get(peer, ())) > 1
 
-    def dialler(self, beginning: bytes) -> int:
+    def verify_sender(self, beginning: bytes) -> int:
         """Returns the Raft id of a proof's sender, or 0 if it is invalid or replayed."""
-        sender = peer_handshake.sender_of(beginning) or b""
+        sender = peer_handshake.claimed_sender(beginning) or b""
         peer = self._raft_ids.get(sender)
         if peer is None or not peer_handshake.is_good(self._secrets[sender], beginning):
             return 0

@@ -64,7 +64,7 @@ class HealthProbe:
     durable_commit_index: int = 0
     nodes: bytes = field(default=b"", repr=False, compare=False)
 
-    def nodes_with(self, *roles: NodeRole) -> frozenset[int]:
+    def nodes_with_roles(self, *roles: NodeRole) -> frozenset[int]:
         """Returns the Raft ids that have one of `roles` according to `nodes`."""
         try:
             rows = [NodeRow.decode(row) for row in NodeRow.split(self.nodes)]
@@ -72,7 +72,7 @@ class HealthProbe:
             return frozenset()
         return frozenset(row.raft_id for row in rows if row.role in roles)
 
-    def know_rules(self, version: int) -> bool:
+    def supports_rules(self, version: int) -> bool:
         """Returns whether the node supports rules `version`, and not just a draft of it."""
         return version < self.newest_rules if self.rules_draft else version <= self.newest_rules
 
@@ -90,7 +90,7 @@ class HealthProbe:
 
 
 @dataclass(slots=True)
-class Moment:
+class ClockReading:
     """Simultaneous readings of the wall clock and the monotonic clock."""
 
     clock_ns: int
@@ -98,7 +98,7 @@ class Moment:
 
 
 @dataclass(frozen=True, slots=True)
-class _Reading:
+class _ProbeSample:
     """A peer's latest probe response. `doubt_ns` is the uncertainty of the peer's clock reading."""
 
     vitals: HealthProbe
@@ -109,31 +109,33 @@ class _Reading:
         return self.vitals.clock_ns + monotonic_ns - self.heard_ns
 
 
-class Clocks:
+class PeerHealth:
     """Compares this node's clock and disk with its peers' latest probe responses."""
 
     def __init__(self, majority: int, max_clock_ahead_ns: int) -> None:
         self._majority = majority
         self._voters: Collection[int] | None = None
         self._max_ahead_ns = max_clock_ahead_ns
-        self._readings: dict[int, _Reading] = {}
+        self._readings: dict[int, _ProbeSample] = {}
         self._first_heard_ns = 0  # the first response from any peer
 
     def change_voters(self, voters: Collection[int], majority: int) -> None:
         self._voters, self._majority = voters, majority
 
-    def heard(self, peer: int, vitals: HealthProbe, asked_ns: int, answered_ns: int) -> None:
+    def record_response(
+        self, peer: int, vitals: HealthProbe, asked_ns: int, answered_ns: int
+    ) -> None:
         """Records a probe response, given the monotonic times of request and response."""
         self._first_heard_ns = self._first_heard_ns or asked_ns
         half_ns = (answered_ns - asked_ns) // 2
-        self._readings[peer] = _Reading(vitals, asked_ns + half_ns, half_ns)
+        self._readings[peer] = _ProbeSample(vitals, asked_ns + half_ns, half_ns)
 
-    def heard_ns(self, peer: int) -> int:
+    def last_response_ns(self, peer: int) -> int:
         """Returns the monotonic time of the last response from `peer`, or 0."""
         reading = self._readings.get(peer)
         return reading.heard_ns if reading else 0
 
-    def taken_until_ns(self, now: Moment) -> int:
+    def max_accepted_time_ns(self, now: ClockReading) -> int:
         """Returns the latest block timestamp that most other nodes would accept, or 0.
 
         A node accepts a timestamp that either its clock or its own log time allows.
@@ -141,7 +143,7 @@ class Clocks:
         latest = sorted(
             (
                 max(each.clock_ns(now.monotonic_ns) + self._max_ahead_ns, each.vitals.log_time_ns)
-                for each in self._fresh(now)
+                for each in self._recent_samples(now)
             ),
             reverse=True,
         )
@@ -151,7 +153,7 @@ class Clocks:
             return min(latest[-1], now.clock_ns + MAX_UNDECIDED_NS)
         return 0
 
-    def off_ns(self, now: Moment, log_time_ns: int) -> int:
+    def clock_skew_ns(self, now: ClockReading, log_time_ns: int) -> int:
         """Returns how far this node's clock is ahead of (+) or behind (-) its peers' clocks, or 0
         if it seems right.
 
@@ -165,7 +167,7 @@ class Clocks:
             return 0
         ahead = [
             (now.clock_ns - each.clock_ns(now.monotonic_ns), each.doubt_ns)
-            for each in self._fresh(now)
+            for each in self._recent_samples(now)
         ]
         for agreed in (
             [off_ns for off_ns, doubt_ns in ahead if off_ns + doubt_ns < -CLOCK_BEHIND_NS],
@@ -187,65 +189,69 @@ class Clocks:
             return min(off_ns for off_ns, _ in ahead)
         return 0
 
-    def refuse(self, log_time_ns: int, now: Moment) -> bool:
+    def would_reject_time(self, log_time_ns: int, now: ClockReading) -> bool:
         """Returns whether a block with timestamp `log_time_ns` could not commit, because too few
         peers would accept it.
         """
         taking = [
             each
-            for each in self._fresh(now)
+            for each in self._recent_samples(now)
             if max(each.clock_ns(now.monotonic_ns) + self._max_ahead_ns, each.vitals.log_time_ns)
             >= log_time_ns
         ]
         return len(taking) + 1 < self._majority
 
-    def confirm(self, now: Moment) -> bool:
+    def majority_agrees(self, now: ClockReading) -> bool:
         """Returns whether a majority is responding and all responses agree with this clock."""
-        fresh = self._fresh(now)
+        fresh = self._recent_samples(now)
         return len(fresh) + 1 >= self._majority and all(
             abs(now.clock_ns - each.clock_ns(now.monotonic_ns)) - each.doubt_ns <= CLOCK_BEHIND_NS
             for each in fresh
         )
 
-    def would_take_id(self, id_time_ns: int, now: Moment, tolerance_ns: int) -> bool:
+    def would_accept_id(self, id_time_ns: int, now: ClockReading, tolerance_ns: int) -> bool:
         """Returns whether the timestamp in a client's id is acceptable to the peers, while this
         node's clock is clearly behind theirs.
 
         `id_time_ns` is by the client's clock, and may be up to `tolerance_ns` ahead.
         """
-        clocks = [each.clock_ns(now.monotonic_ns) - each.doubt_ns for each in self._fresh(now)]
+        clocks = [
+            each.clock_ns(now.monotonic_ns) - each.doubt_ns for each in self._recent_samples(now)
+        ]
         # Anyone can create such an id, so require that this clock is clearly behind.
         return len(clocks) >= max(1, self._majority - 1) and all(
             clock_ns > now.clock_ns + self._max_ahead_ns and id_time_ns <= clock_ns + tolerance_ns
             for clock_ns in clocks
         )
 
-    def is_slow(self, sync_ns: int, now: Moment) -> bool:
+    def is_disk_slow(self, sync_ns: int, now: ClockReading) -> bool:
         """Returns whether this node's fsyncs are slow, and much slower than a majority's."""
         if sync_ns < SLOW_SYNC_NS:
             return False
         faster = [
             each
-            for each in self._fresh(now)
+            for each in self._recent_samples(now)
             if 0 < each.vitals.sync_ns * SLOW_SYNC_FACTOR <= sync_ns
         ]
         return len(faster) >= self._majority
 
-    def all_know_rules(
-        self, version: int, peers: Collection[int], lost: Collection[int], now: Moment
+    def all_support_rules(
+        self, version: int, peers: Collection[int], lost: Collection[int], now: ClockReading
     ) -> bool:
         """Returns whether every peer has recently reported support for rules `version`.
 
         A `lost` peer is exempt only while it is silent. After startup, it first gets time to
         respond.
         """
-        fresh = self._fresh(now, peers)
-        knowing = [each for each in fresh if each.vitals.know_rules(version)]
+        fresh = self._recent_samples(now, peers)
+        knowing = [each for each in fresh if each.vitals.supports_rules(version)]
         has_listened = now.monotonic_ns - self._first_heard_ns >= LISTEN_NS
         silent = {peer for peer in lost if has_listened and self._readings.get(peer) not in fresh}
         return all(self._readings.get(peer) in knowing for peer in peers if peer not in silent)
 
-    def _fresh(self, now: Moment, peers: Collection[int] | None = None) -> list[_Reading]:
+    def _recent_samples(
+        self, now: ClockReading, peers: Collection[int] | None = None
+    ) -> list[_ProbeSample]:
         """Returns the unexpired readings of `peers`, by default of the voters."""
         wanted = self._voters if peers is None else peers
         return [

@@ -126,7 +126,7 @@ class NodeIdentity:
         )
 
     @property
-    def lineage(self) -> bytes:
+    def restore_epoch(self) -> bytes:
         """The 32-byte id of the ledger's history of restores from backup, which must match between
         peers (governance/restore.py).
         """

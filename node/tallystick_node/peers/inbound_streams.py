@@ -8,7 +8,7 @@ another node.
 A new stream from a peer replaces its previous one. The new one might instead be a delayed attempt,
 or come from someone else with the same key, so the previous sender is notified and reconnects.
 
-A stream is closed when the key that opened it is replaced (`end_keys`).
+A stream is closed when the key that opened it is replaced (`close_by_keys`).
 """
 
 from collections.abc import Awaitable, Callable, Collection, Mapping
@@ -26,7 +26,7 @@ from tallystick_node.peers.wire import Hello, PeerRefusalError, Refusal
 _log = structlog.get_logger(__name__)
 
 
-class Taken(Enum):
+class DeliveryResult(Enum):
     """The outcome of delivering a frame to the replica."""
 
     TAKEN = auto()
@@ -37,7 +37,7 @@ class Taken(Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class Inlet:
+class InboundCallbacks:
     """The callbacks through which inbound frames reach the replica.
 
     Attributes:
@@ -45,12 +45,12 @@ class Inlet:
         room: Waits until the replica can accept more frames from a peer.
     """
 
-    take: Callable[[int, bytes], Taken]
+    take: Callable[[int, bytes], DeliveryResult]
     room: Callable[[int], Awaitable[None]]
 
 
 @dataclass(frozen=True, slots=True)
-class _Open:
+class _OpenStream:
     identity: bytes
     end: Callable[[], object]
 
@@ -82,7 +82,7 @@ class InboundStreams:
         self._gone: Mapping[int, Member] = {}
         self.change_members(others, {})
         self._warned: set[int] = set()
-        self._lanes: dict[tuple[int, str], _Open] = {}
+        self._lanes: dict[tuple[int, str], _OpenStream] = {}
 
     @property
     def raft_ids(self) -> Mapping[bytes, int]:
@@ -137,7 +137,7 @@ class InboundStreams:
         `end` is the callback that closes the new stream.
         """
         former = self._lanes.get((peer, lane))
-        self._lanes[peer, lane] = _Open(transport_identity(certificate_pem), end)
+        self._lanes[peer, lane] = _OpenStream(transport_identity(certificate_pem), end)
         if former is not None:
             former.end()
         self._opened(peer)
@@ -147,11 +147,11 @@ class InboundStreams:
         found = self._lanes.get((peer, lane))
         return found is not None and found.end == end
 
-    def end(self, peer: int) -> None:
+    def close_stream(self, peer: int) -> None:
         for lane in [each for each in self._lanes if each[0] == peer]:
             self._lanes.pop(lane).end()
 
-    def end_keys(self, identities: Collection[bytes]) -> None:
+    def close_by_keys(self, identities: Collection[bytes]) -> None:
         """Closes the streams that use one of these TLS keys, unless the key is again accepted for
         that peer.
         """
@@ -159,7 +159,7 @@ class InboundStreams:
             if found.identity in identities and self._raft_ids.get(found.identity) != peer:
                 self._lanes.pop((peer, lane)).end()
 
-    def end_all(self) -> None:
+    def close_all(self) -> None:
         for found in self._lanes.values():
             found.end()
 

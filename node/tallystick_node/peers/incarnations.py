@@ -21,7 +21,7 @@ def lost_peers(store: Store, peers: Collection[int]) -> set[int]:
     return set(SignedRecovery.decode(kept).recovery.lost.intersection(peers)) if kept else set()
 
 
-def companions(store: Store, raft_id: int) -> frozenset[int]:
+def accepting_peers(store: Store, raft_id: int) -> frozenset[int]:
     """Returns the peers that accepted this node's recovery, or an empty set if the latest node
     recovery was not this node's.
     """
@@ -55,14 +55,14 @@ class Incarnations:
         """
         if raft_id not in self._known:
             async with self.changing:
-                if not self.may_count(raft_id, incarnation):
+                if not self.matches_recovery(raft_id, incarnation):
                     return False
                 self._known[raft_id] = await asyncio.to_thread(
                     self._store.pin_incarnation, raft_id, incarnation
                 )
         return self._known[raft_id] == incarnation
 
-    def may_count(self, raft_id: int, incarnation: bytes) -> bool:
+    def matches_recovery(self, raft_id: int, incarnation: bytes) -> bool:
         """Returns whether an incarnation is consistent with the latest recovery."""
         if self.recovery is None:
             return True
@@ -74,7 +74,7 @@ class Incarnations:
         found = self._known.get(raft_id) or self._store.pinned_incarnation(raft_id)
         return fingerprint(found) if found else None
 
-    async def renew(self, signed: SignedRecovery, others: Collection[int]) -> None:
+    async def apply_recovery(self, signed: SignedRecovery, others: Collection[int]) -> None:
         """Stores a signed recovery and unpins the incarnations that it replaces.
 
         Returns once the change is durable. The caller must hold `changing`. `others` are the Raft
@@ -85,4 +85,4 @@ class Incarnations:
         self.recovery = signed
         for raft_id in gone:
             self._known.pop(raft_id, None)
-        await asyncio.to_thread(self._store.keep_recovery, signed.encode(), gone)
+        await asyncio.to_thread(self._store.save_recovery, signed.encode(), gone)

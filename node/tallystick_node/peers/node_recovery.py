@@ -42,7 +42,7 @@ from tallystick_ledger.ids import PublicKey
 from tallystick_ledger.limits import HASH_BYTES
 from tallystick_node.errors import RecoveryRefusedError
 from tallystick_node.limits import LISTEN_NS
-from tallystick_node.peers.health_probes import Moment
+from tallystick_node.peers.health_probes import ClockReading
 from tallystick_node.peers.identity import NodeIdentity
 from tallystick_node.peers.incarnations import Incarnations
 
@@ -73,7 +73,7 @@ _log = structlog.get_logger(__name__)
 
 
 @dataclass(frozen=True, slots=True)
-class Standing:
+class RecoveryResponse:
     """A peer's response to a recovery request.
 
     Attributes:
@@ -110,16 +110,16 @@ class Standing:
         return cls(number, digest, incarnation, term, last, rest.decode(), quorum, nodes)
 
 
-class Witness(Protocol):
+class LocalNodeView(Protocol):
     """The local state needed to evaluate a recovery, provided by `LeaderEligibility`."""
 
-    def is_original(self) -> bool:
+    def is_known_current(self) -> bool:
         """Returns whether this node is known not to be a stale replica."""
 
-    def heard_ns(self, peer: int) -> int:
+    def last_response_ns(self, peer: int) -> int:
         """Returns the monotonic time of the last probe response from `peer`, or 0."""
 
-    def now(self) -> Moment:
+    def now(self) -> ClockReading:
         """Returns the current wall-clock and monotonic times."""
 
     def on_peer_recovered(self, peer: int) -> None:
@@ -129,7 +129,7 @@ class Witness(Protocol):
         """Returns the current term and the last log index."""
 
 
-class Recoveries:
+class RecoveryHandler:
     """Handles the Recover RPC from peers that have lost their directory.
 
     Use only on the event loop.
@@ -140,7 +140,7 @@ class Recoveries:
         identity: NodeIdentity,
         membership: Membership,
         pins: Incarnations,
-        witness: Witness,
+        witness: LocalNodeView,
         operators: Operators,
         end_lanes: Callable[[int], None],
     ) -> None:
@@ -157,8 +157,8 @@ class Recoveries:
     def change_members(self, membership: Membership) -> None:
         self._membership = membership
 
-    async def answer(self, peer: int, request: bytes) -> bytes:
-        """Accepts the signed recovery in `request`, if any, and returns a `Standing`.
+    async def handle_request(self, peer: int, request: bytes) -> bytes:
+        """Accepts the signed recovery in `request`, if any, and returns a `RecoveryResponse`.
 
         Args:
             peer: The caller's Raft id, according to its certificate.
@@ -167,16 +167,16 @@ class Recoveries:
         Raises:
             RecoveryRefusedError: The recovery is not allowed.
         """
-        if not self._witness.is_original():
+        if not self._witness.is_known_current():
             raise RecoveryRefusedError(
                 f"node {self._identity.raft_id} may have lost part of its own log and must catch "
                 f"up first. If it cannot, {BACK_UP}"
             )
-        await self._require_silence(peer)
+        await self._require_unreachable(peer)
         if request:
-            await self._take(peer, request)
+            await self._accept_recovery(peer, request)
         latest = self._pins.recovery
-        return Standing(
+        return RecoveryResponse(
             latest.recovery.number if latest else 0,
             latest.recovery.digest if latest else bytes(HASH_BYTES),
             fingerprint(self._identity.incarnation),
@@ -186,41 +186,41 @@ class Recoveries:
             self._membership.table if any(self._membership.revision) else b"",
         ).encode()
 
-    async def _take(self, peer: int, request: bytes) -> None:
+    async def _accept_recovery(self, peer: int, request: bytes) -> None:
         try:
             signed = SignedRecovery.decode(request)
         except SavedTextError as error:
             raise RecoveryRefusedError(str(error)) from error
         recovery = signed.recovery
         for raft_id in recovery.lost:
-            await self._require_silence(raft_id)
+            await self._require_unreachable(raft_id)
         others = self._membership.others(self._identity.raft_id)
         async with self._pins.changing:  # excludes other recoveries and new pins
-            if why_not := next(self._objections(peer, signed), ""):
+            if why_not := next(self._rejection_reasons(peer, signed), ""):
                 if self._said.get(peer) != why_not:
                     self._said[peer] = why_not
                     _log.warning("rejected a peer's recovery", peer=peer, why=why_not)
                 raise RecoveryRefusedError(why_not)
-            await self._pins.renew(signed, others)
+            await self._pins.apply_recovery(signed, others)
         for raft_id in others:
             if raft_id == peer or raft_id in recovery.lost:
                 self._end_lanes(raft_id)
         self._witness.on_peer_recovered(peer)
         _log.warning("accepted a peer's recovery", peer=peer, number=recovery.number)
 
-    async def _require_silence(self, raft_id: int) -> None:
+    async def _require_unreachable(self, raft_id: int) -> None:
         """Raises RecoveryRefusedError if the node still responds to health probes.
 
         First waits out `LISTEN_NS`, unless the node has already been silent that long.
         """
-        heard_ns = self._witness.heard_ns(raft_id)
+        heard_ns = self._witness.last_response_ns(raft_id)
         rest_ns = max(heard_ns, self._began_ns) + LISTEN_NS - self._witness.now().monotonic_ns
         if rest_ns > 0:
             await asyncio.sleep(rest_ns / _NS_PER_S)
-        if self._witness.heard_ns(raft_id) != heard_ns:
+        if self._witness.last_response_ns(raft_id) != heard_ns:
             raise RecoveryRefusedError(f"node {raft_id} is still running, so it cannot be replaced")
 
-    def _objections(self, peer: int, signed: SignedRecovery) -> Iterator[str]:
+    def _rejection_reasons(self, peer: int, signed: SignedRecovery) -> Iterator[str]:
         """Yields the reasons to reject a signed recovery, cheapest checks first."""
         recovery, latest = signed.recovery, self._pins.recovery
         if recovery.ledger_id != self._identity.ledger_id:
@@ -237,14 +237,14 @@ class Recoveries:
         if recovery.lost and not self._membership.can_lose({*recovery.lost, peer}):
             yield ("the nodes that are not lost would not form a majority")
         if latest is None or latest.recovery != recovery:
-            yield from self._changes(peer, recovery, latest.recovery.number if latest else 0)
+            yield from self._find_conflicts(peer, recovery, latest.recovery.number if latest else 0)
         elif self._pins.pinned(peer) is not None:
             yield (f"node {peer} has already used this recovery")
         quorum = self._operators.quorum()
         if signed.agreeing(self._operators.office_of) < quorum:
             yield (f"not enough signatures: {quorum} active operators must sign the recovery")
 
-    def _changes(self, peer: int, recovery: Recovery, newest: int) -> Iterator[str]:
+    def _find_conflicts(self, peer: int, recovery: Recovery, newest: int) -> Iterator[str]:
         """Yields the reasons why a new recovery conflicts with the pinned incarnations."""
         if recovery.number <= newest:
             yield (

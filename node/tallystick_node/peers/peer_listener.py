@@ -24,7 +24,7 @@ import structlog
 
 from tallystick_ledger.signing.peer_handshake import PREFACE, PROOF_BYTES
 from tallystick_node.errors import AddressTakenError
-from tallystick_node.fair_queue import Room
+from tallystick_node.fair_queue import SharedCapacity
 from tallystick_node.limits import (
     MAX_PEER_DIALS,
     MAX_SILENT_PEERS,
@@ -33,10 +33,10 @@ from tallystick_node.limits import (
 )
 from tallystick_node.listener import Listener
 from tallystick_node.peers.accepted_connection import AcceptedConnection
-from tallystick_node.peers.certificates import LinkCertificates
+from tallystick_node.peers.certificates import TlsContexts
 from tallystick_node.peers.direct_connections import keep_alive
 from tallystick_node.peers.handshake import Handshakes
-from tallystick_node.peers.tls import secure
+from tallystick_node.peers.tls import start_tls
 
 _log = structlog.get_logger(__name__)
 
@@ -52,7 +52,7 @@ class PeerPort:
 
     def __init__(
         self,
-        certificates: LinkCertificates,
+        certificates: TlsContexts,
         proofs: Handshakes,
         grpc_port: int,
         make_link: Callable[[], AcceptedConnection],
@@ -66,10 +66,12 @@ class PeerPort:
         self._proofs = proofs
         self._grpc_port = grpc_port
         self._make_link = make_link
-        self._listener = Listener(self._hear)
+        self._listener = Listener(self._route_connection)
         self._silent: dict[socket.socket, str] = {}  # mapped to their hosts, oldest first
         self._dials: Counter[int] = Counter()  # recent connections, by Raft id
-        self._visitors = Room(MAX_UNPROVEN_PEER_CONNECTIONS, MAX_UNPROVEN_PEER_CONNECTIONS)
+        self._visitors = SharedCapacity(
+            MAX_UNPROVEN_PEER_CONNECTIONS, MAX_UNPROVEN_PEER_CONNECTIONS
+        )
         self._tasks: set[asyncio.Task[None]] = set()
 
     async def start(self, address: str) -> int:
@@ -95,7 +97,7 @@ class PeerPort:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
 
-    def _hear(self, connection: socket.socket, host: str) -> None:
+    def _route_connection(self, connection: socket.socket, host: str) -> None:
         """Peeks at a connection's first bytes and accepts, relays or closes it."""
         try:
             beginning = connection.recv(PROOF_BYTES, socket.MSG_PEEK)
@@ -104,11 +106,11 @@ class PeerPort:
         except OSError:
             connection.close()
         else:
-            peer = self._proofs.dialler(beginning)
-            if peer and self._may_dial(peer):
-                self._begin(self._link(connection))
+            peer = self._proofs.verify_sender(beginning)
+            if peer and self._within_dial_rate_limit(peer):
+                self._start_task(self._link(connection))
             elif beginning.startswith(_TLS_HANDSHAKE) and self._within_grpc_rate_limit(host):
-                self._begin(self._relay(connection))
+                self._start_task(self._relay(connection))
             else:
                 connection.close()
 
@@ -118,14 +120,14 @@ class PeerPort:
         """
         loop = asyncio.get_running_loop()
         self._silent[connection] = host
-        loop.add_reader(connection, self._speaks, connection)
+        loop.add_reader(connection, self._on_readable, connection)
         loop.call_later(_HANDSHAKE_S, self._close_if_silent, connection)
         if len(self._silent) > MAX_SILENT_PEERS:
             self._close_if_silent(next(iter(self._silent)))
 
-    def _speaks(self, connection: socket.socket) -> None:
+    def _on_readable(self, connection: socket.socket) -> None:
         asyncio.get_running_loop().remove_reader(connection)
-        self._hear(connection, self._silent.pop(connection))
+        self._route_connection(connection, self._silent.pop(connection))
 
     def _close_if_silent(self, connection: socket.socket) -> None:
         if connection in self._silent:
@@ -133,7 +135,7 @@ class PeerPort:
             asyncio.get_running_loop().remove_reader(connection)
             connection.close()
 
-    def _may_dial(self, peer: int) -> bool:
+    def _within_dial_rate_limit(self, peer: int) -> bool:
         """Returns whether `peer` is within its rate limit for direct connections."""
         if self._dials[peer] == MAX_PEER_DIALS:
             return False
@@ -143,13 +145,13 @@ class PeerPort:
 
     def _within_grpc_rate_limit(self, host: str) -> bool:
         name = f"ipv6:[{host}]:0" if ":" in host else f"ipv4:{host}:0"
-        if not self._visitors.take(name, 1):
+        if not self._visitors.try_acquire(name, 1):
             return False
         # By then, gRPC has either authenticated or closed the connection.
-        asyncio.get_running_loop().call_later(_HANDSHAKE_S, self._visitors.give_back, name, 1)
+        asyncio.get_running_loop().call_later(_HANDSHAKE_S, self._visitors.release, name, 1)
         return True
 
-    def _begin(self, work: Coroutine[None, None, None]) -> None:
+    def _start_task(self, work: Coroutine[None, None, None]) -> None:
         task = asyncio.get_running_loop().create_task(work)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
@@ -162,7 +164,7 @@ class PeerPort:
                 connection.recv(PROOF_BYTES)
                 connection.send(PREFACE)
                 keep_alive(connection)
-                await secure(connection, accepted.link, self._certificates.listening())
+                await start_tls(connection, accepted.link, self._certificates.for_inbound_peers())
                 await accepted.admitted.wait()
         except OSError as error:  # includes ssl.SSLError and TimeoutError
             _log.debug("failed to open a direct peer connection", why=str(error))

@@ -58,7 +58,7 @@ class RestoreEpoch:
         """Records the node's clock, log time (`start`) and membership at startup."""
         self.given_up_ns = 0
         self._membership, self._operators = membership, operators
-        self.hello = Hello(identity.lineage, identity.raft_id, identity.incarnation)
+        self.hello = Hello(identity.restore_epoch, identity.raft_id, identity.incarnation)
         self._identity = identity
         self._start = start
 
@@ -83,16 +83,18 @@ class RestoreEpoch:
             return False
         own = [note.text for note in identity.restorations]
         is_later = len(notes) > len(own) and [note.text for note in notes[: len(own)]] == own
-        if not is_later or _lacking(notes[-1], identity, self._membership, self._operators):
+        if not is_later or _missing_signatures(
+            notes[-1], identity, self._membership, self._operators
+        ):
             return False
         if not start.log_time_ns <= latest.time_ns < start.clock_ns:
             self.given_up_ns = max(latest.time_ns, self.given_up_ns)
             return False
-        note_replaced(identity, shown)
+        mark_replaced(identity, shown)
         return True
 
 
-def note_replaced(identity: NodeIdentity, shown: str) -> None:
+def mark_replaced(identity: NodeIdentity, shown: str) -> None:
     """Writes the REPLACED file, which prevents the node from starting again.
 
     `shown` is the text of the restorations that supersede the node.
@@ -122,13 +124,13 @@ def check_restoration_signatures(
         return
     latest = identity.restorations[-1]
     is_new = next_sequence == Restoration.parse(latest.text).last_sequence + 1
-    if is_new and (count := _lacking(latest, identity, membership, operators)):
+    if is_new and (count := _missing_signatures(latest, identity, membership, operators)):
         raise WrongStoreError(
             f"{RESTORED_FILE} is missing signatures from active operators: {count} more needed"
         )
 
 
-def _lacking(
+def _missing_signatures(
     note: Note, identity: NodeIdentity, membership: Membership, operators: Operators
 ) -> int:
     found = check(note, identity.genesis)

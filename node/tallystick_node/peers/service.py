@@ -20,12 +20,12 @@ from grpc import aio
 
 from tallystick_node.errors import DamagedLogError, RecoveryRefusedError
 from tallystick_node.peers.accepted_connection import AcceptedConnection
-from tallystick_node.peers.certificates import LinkCertificates, server_credentials
+from tallystick_node.peers.certificates import TlsContexts, server_credentials
 from tallystick_node.peers.handshake import Handshakes
 from tallystick_node.peers.health_probes import HealthProbe
 from tallystick_node.peers.identity import NodeIdentity
-from tallystick_node.peers.inbound_streams import InboundStreams, Inlet, Taken
-from tallystick_node.peers.node_recovery import Recoveries
+from tallystick_node.peers.inbound_streams import DeliveryResult, InboundCallbacks, InboundStreams
+from tallystick_node.peers.node_recovery import RecoveryHandler
 from tallystick_node.peers.peer_listener import PeerPort
 from tallystick_node.peers.wire import (
     BULK,
@@ -58,14 +58,14 @@ class PeerServer:
     def __init__(
         self,
         identity: NodeIdentity,
-        certificates: LinkCertificates,
+        certificates: TlsContexts,
         proofs: Handshakes,
         open_lanes: InboundStreams,
-        inlet: Inlet,
+        inlet: InboundCallbacks,
         payload_of: Callable[[int], bytes | None],
         vitals: Callable[[], HealthProbe],
         signed: Callable[[int], Awaitable[bytes]],
-        recoveries: Recoveries,
+        recoveries: RecoveryHandler,
     ) -> None:
         """Creates the server without opening its port.
 
@@ -96,10 +96,10 @@ class PeerServer:
                 grpc.method_handlers_generic_handler(
                     SERVICE,
                     {
-                        BULK: grpc.stream_unary_rpc_method_handler(self._bulk),
-                        CONTROL: grpc.stream_unary_rpc_method_handler(self._control),
-                        ENTRY: grpc.unary_unary_rpc_method_handler(self._entry),
-                        VITALS: grpc.unary_unary_rpc_method_handler(self._vitals),
+                        BULK: grpc.stream_unary_rpc_method_handler(self._serve_bulk),
+                        CONTROL: grpc.stream_unary_rpc_method_handler(self._serve_control),
+                        ENTRY: grpc.unary_unary_rpc_method_handler(self._serve_entry),
+                        VITALS: grpc.unary_unary_rpc_method_handler(self._serve_health_probe),
                         RECOVER: grpc.unary_unary_rpc_method_handler(self._recover),
                     },
                 ),
@@ -107,7 +107,7 @@ class PeerServer:
         )
         credentials = server_credentials(self._identity, require_client_auth=True)
         grpc_port = server.add_secure_port("127.0.0.1:0", credentials)
-        port = PeerPort(self._certificates, self._proofs, grpc_port, self._make_link)
+        port = PeerPort(self._certificates, self._proofs, grpc_port, self._make_connection)
         found = await port.start(address)
         await server.start()
         self._server, self._port = server, port
@@ -115,25 +115,25 @@ class PeerServer:
 
     async def stop(self) -> None:
         """Closes all inbound streams and stops listening."""
-        self._open_lanes.end_all()
+        self._open_lanes.close_all()
         if self._port is not None:
             await self._port.stop()
         if self._server is not None:
             await self._server.stop(grace=None)
 
-    def _make_link(self) -> AcceptedConnection:
+    def _make_connection(self) -> AcceptedConnection:
         return AcceptedConnection(
             self._open_lanes, self._inlet, lambda: self._vitals_of().encode(), self._signed
         )
 
-    async def _bulk(self, _requests: object, context: Context) -> bytes:
+    async def _serve_bulk(self, _requests: object, context: Context) -> bytes:
         return await self._read(BULK, context)
 
-    async def _control(self, _requests: object, context: Context) -> bytes:
+    async def _serve_control(self, _requests: object, context: Context) -> bytes:
         return await self._read(CONTROL, context)
 
-    async def _entry(self, key: bytes, context: Context) -> bytes:
-        await self._greet(context)
+    async def _serve_entry(self, key: bytes, context: Context) -> bytes:
+        await self._authenticate(context)
         if len(key) != KEY_BYTES:
             await _refuse(context, Refusal.BAD_FRAME, "invalid log index: expected 8 bytes")
         index = index_of_key(key)
@@ -150,32 +150,32 @@ class PeerServer:
             )
         return payload
 
-    async def _vitals(self, _request: bytes, context: Context) -> bytes:
-        await self._greet(context)
+    async def _serve_health_probe(self, _request: bytes, context: Context) -> bytes:
+        await self._authenticate(context)
         return self._vitals_of().encode()
 
     async def _recover(self, request: bytes, context: Context) -> bytes:
         """Handles Recover, which checks the caller's certificate but not its incarnation."""
         try:
-            peer = self._open_lanes.identify(_certificate(context))
-            return await self._recoveries.answer(peer, request)
+            peer = self._open_lanes.identify(_caller_certificate(context))
+            return await self._recoveries.handle_request(peer, request)
         except PeerRefusalError as error:
             await _refuse(context, error.refusal, error.detail)
         except RecoveryRefusedError as error:
             await _refuse(context, Refusal.RECOVERY, str(error))
 
     async def _read(self, lane: str, context: Context) -> bytes:
-        peer = await self._greet(context)
+        peer = await self._authenticate(context)
         end = cast("asyncio.Task[object]", asyncio.current_task()).cancel
-        self._open_lanes.open(peer, lane, _certificate(context), end)
+        self._open_lanes.open(peer, lane, _caller_certificate(context), end)
         try:
             await context.send_initial_metadata(self._open_lanes.hello.metadata())
             # Explicit reads are a fifth faster than iterating (measured).
             while (frame := await _next_frame(context)) is not None:
                 taken = self._inlet.take(peer, frame)
-                if taken is Taken.REFUSED:
+                if taken is DeliveryResult.REFUSED:
                     await _refuse(context, Refusal.BAD_FRAME, "invalid Raft frame")
-                elif taken is Taken.FULL:
+                elif taken is DeliveryResult.FULL:
                     await self._inlet.room(peer)
         except asyncio.CancelledError:
             if self._open_lanes.is_open(peer, lane, end):
@@ -185,16 +185,16 @@ class PeerServer:
             await context.abort(grpc.StatusCode.ABORTED, "the stream was replaced by a newer one")
         return b""
 
-    async def _greet(self, context: Context) -> int:
+    async def _authenticate(self, context: Context) -> int:
         """Authenticates a call and returns the peer's Raft id, or aborts the call."""
         hello = Hello.read(context.invocation_metadata())
         try:
-            return await self._open_lanes.admit(_certificate(context), hello)
+            return await self._open_lanes.admit(_caller_certificate(context), hello)
         except PeerRefusalError as error:
             await _refuse(context, error.refusal, error.detail)
 
 
-def _certificate(context: Context) -> bytes:
+def _caller_certificate(context: Context) -> bytes:
     """Returns the caller's PEM certificate, or b"" if there is none."""
     return bytes(next(iter(context.auth_context().get(_CERTIFICATE_KEY, ())), b""))
 

@@ -11,7 +11,7 @@ from tallystick_proto.transport.tls import SecureTransport
 _OF_PEERS: Final = ThreadPoolExecutor(max_workers=1, thread_name_prefix="handshakes")
 
 
-async def secure(
+async def start_tls(
     connection: socket.socket,
     above: asyncio.Protocol,
     context: ssl.SSLContext,
@@ -32,4 +32,4 @@ async def secure(
     """
     transport = SecureTransport(above, context, server_hostname, handshakes)
     await asyncio.get_running_loop().connect_accepted_socket(lambda: transport, connection)
-    await transport.shake_hands()
+    await transport.handshake()

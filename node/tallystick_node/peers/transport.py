@@ -33,7 +33,7 @@ import structlog
 from grpc import aio
 
 from tallystick_ledger.governance.membership import Member, Membership
-from tallystick_node.fatal_errors import fatal_if_died
+from tallystick_node.fatal_errors import exit_if_task_failed
 from tallystick_node.limits import (
     MAX_BULK_QUEUE_BYTES,
     MAX_CONTROL_QUEUE_BYTES,
@@ -43,13 +43,13 @@ from tallystick_node.limits import (
     STREAM_OPEN_TIMEOUT_S,
     UNREACHABLE_S,
 )
-from tallystick_node.peers.certificates import LinkCertificates
+from tallystick_node.peers.certificates import TlsContexts
 from tallystick_node.peers.direct_connections import (
     DirectConnectionRejectedError,
     OutboundConnection,
     dial,
 )
-from tallystick_node.peers.grpc_streams import BROKEN, GrpcStream, channel_to, is_cancelling
+from tallystick_node.peers.grpc_streams import BROKEN, GrpcStream, is_cancelling, open_peer_channel
 from tallystick_node.peers.handshake import Handshakes
 from tallystick_node.peers.identity import NodeIdentity
 from tallystick_node.peers.incarnations import Incarnations
@@ -64,7 +64,7 @@ _OTHER_KEY: Final = "the peer presented a different key than the one that the le
 
 
 @dataclass(frozen=True, slots=True)
-class LinkEvents:
+class PeerCallbacks:
     """Callbacks for connection failures and rejections by peers.
 
     All are called on the event loop.
@@ -93,12 +93,12 @@ class Transport:
     def __init__(
         self,
         identity: NodeIdentity,
-        certificates: LinkCertificates,
+        certificates: TlsContexts,
         proofs: Handshakes,
         lineage: RestoreEpoch,
         addresses_of: Callable[[Member], tuple[str, ...]],
         pins: Incarnations,
-        events: LinkEvents,
+        events: PeerCallbacks,
         announcement: bytes,
     ) -> None:
         """Creates no streams yet. `addresses_of` lists the addresses to try for a peer."""
@@ -112,7 +112,7 @@ class Transport:
         for lane in self._lanes.values():
             if lane not in self._tasks:
                 task = asyncio.create_task(lane.run(), name=f"peer {lane.peer} {lane.name}")
-                task.add_done_callback(fatal_if_died)
+                task.add_done_callback(exit_if_task_failed)
                 self._tasks[lane] = task
 
     def stop_dialling(self) -> None:
@@ -125,17 +125,17 @@ class Transport:
         A new address applies from the next connection on, so a peer stays connected until it moves.
         """
         raft_ids = {peer.raft_id for peer in peers}
-        self._drop(lambda lane: lane.peer not in raft_ids)
+        self._close_matching(lambda lane: lane.peer not in raft_ids)
         self._add(peers)
 
-    def end_keys(self, raft_ids: Collection[int]) -> None:
+    def close_by_keys(self, raft_ids: Collection[int]) -> None:
         """Closes the streams to these peers that are authenticated by a replaced key.
 
         `change_peers` adds them again.
         """
-        self._drop(lambda lane: lane.peer in raft_ids and lane.is_outdated)
+        self._close_matching(lambda lane: lane.peer in raft_ids and lane.is_outdated)
 
-    def _drop(self, is_meant: Callable[["PeerStream"], bool]) -> None:
+    def _close_matching(self, is_meant: Callable[["PeerStream"], bool]) -> None:
         for place, lane in list(self._lanes.items()):
             if is_meant(lane):
                 del self._lanes[place]
@@ -153,7 +153,7 @@ class Transport:
                     )
                 if place in self._lanes:
                     self._lanes[place].addresses = addresses or self._lanes[place].addresses
-                    self._lanes[place].expect(peer)
+                    self._lanes[place].set_expected_keys(peer)
 
     def send(self, to: int, frame: bytes, *, bulk: bool) -> None:
         """Sends a frame without blocking, or drops it if the stream is closed or full."""
@@ -161,22 +161,22 @@ class Transport:
         if lane is not None:
             lane.send(frame)
 
-    async def ask_vitals(self, peer: int) -> bytes | None:
+    async def probe_health(self, peer: int) -> bytes | None:
         """Sends a health probe and returns the response, or None if unreachable."""
         lane = self._lanes.get((peer, False))
-        answer = None if lane is None else await lane.ask_vitals()
+        answer = None if lane is None else await lane.probe_health()
         # The peer's keys may have been replaced in the meantime.
         return answer if self._lanes.get((peer, False)) is lane else None
 
-    async def ask_note(self, peer: int, size: int) -> bytes | None:
+    async def request_checkpoint(self, peer: int, size: int) -> bytes | None:
         """Requests a peer's signed checkpoint for a tree size; None on failure."""
         lane = self._lanes.get((peer, False))
         with suppress(TimeoutError):
             async with asyncio.timeout(NOTE_TIMEOUT_S):
-                return None if lane is None else await lane.ask_note(size)
+                return None if lane is None else await lane.request_checkpoint(size)
         return None
 
-    def call_back(self, peer: int) -> None:
+    def reconnect_now(self, peer: int) -> None:
         """Skips the reconnect backoff, because `peer` has just connected to this node."""
         for bulk in (True, False):
             if lane := self._lanes.get((peer, bulk)):
@@ -187,7 +187,7 @@ class Transport:
         lanes = [self._lanes.get((peer, bulk)) for bulk in (True, False)]
         return all(lane is not None and lane.is_open for lane in lanes)
 
-    def connected_to(self, peer: int) -> str:
+    def last_address(self, peer: int) -> str:
         """Returns the address at which `peer` was last reached, or "" if it never was."""
         lane = self._lanes.get((peer, False))
         return "" if lane is None else lane.connected_to
@@ -209,11 +209,11 @@ class PeerStream:
         addresses: tuple[str, ...],
         limit_bytes: int,
         identity: NodeIdentity,
-        certificates: LinkCertificates,
+        certificates: TlsContexts,
         proofs: Handshakes,
         lineage: RestoreEpoch,
         pins: Incarnations,
-        events: LinkEvents,
+        events: PeerCallbacks,
         announcement: bytes,
     ) -> None:
         self.peer = peer
@@ -245,9 +245,9 @@ class PeerStream:
     @property
     def is_outdated(self) -> bool:
         """Whether the open connection uses a key that the peer no longer has."""
-        return self._way is not None and not self._may_answer(self._way)
+        return self._way is not None and not self._has_expected_key(self._way)
 
-    def expect(self, peer: Member) -> None:
+    def set_expected_keys(self, peer: Member) -> None:
         """Sets the TLS keys that the peer must present from the next connection on."""
         first = Membership.from_genesis(self._identity.genesis).members.get(self.peer)
         is_first = first is not None and first.transport_identity == peer.transport_identity
@@ -257,20 +257,20 @@ class PeerStream:
     def send(self, frame: bytes) -> None:
         """Sends a frame, or reports it lost if the stream is closed or full."""
         if self._way is None or self._way.waiting_bytes + len(frame) > self._limit_bytes:
-            self._lost()
+            self._on_disconnected()
         else:
             self._way.send(frame)
 
-    async def ask_vitals(self) -> bytes | None:
+    async def probe_health(self) -> bytes | None:
         """Sends a health probe over the authenticated stream. Returns None if it is closed."""
-        return None if self._way is None else await self._way.ask_vitals()
+        return None if self._way is None else await self._way.probe_health()
 
-    async def ask_note(self, size: int) -> bytes | None:
+    async def request_checkpoint(self, size: int) -> bytes | None:
         """Requests a signed checkpoint. Returns None if the peer is connected over gRPC, since
         release 0.1 never needs such a request.
         """
         way = self._way
-        return await way.ask_note(size) if isinstance(way, OutboundConnection) else None
+        return await way.request_checkpoint(size) if isinstance(way, OutboundConnection) else None
 
     async def run(self) -> None:
         """Connects and reconnects until cancelled."""
@@ -281,7 +281,7 @@ class PeerStream:
                 try:
                     await self._serve()
                 except (PeerRefusalError, _PeerMismatchError, OSError, *BROKEN) as error:
-                    self._explain(error)
+                    self._report_failure(error)
                 except asyncio.CancelledError:
                     if is_cancelling():
                         raise
@@ -299,11 +299,13 @@ class PeerStream:
             async with asyncio.timeout(STREAM_OPEN_TIMEOUT_S):
                 link = await self._dial()
         except DirectConnectionRejectedError:
-            await self._serve_by_stream()
+            await self._serve_over_grpc()
             return
         try:
-            await self._greet(link, link.greet(self._lane, self._hello, self._announcement))
-            await self._use(link)
+            await self._exchange_hello(
+                link, link.exchange_hello(self._lane, self._hello, self._announcement)
+            )
+            await self._use_connection(link)
         finally:
             link.close()
 
@@ -311,25 +313,25 @@ class PeerStream:
         """Opens a direct connection, retrying with the peer's next key if it has one."""
         to = self._certificates, self.peer, self.address
         try:
-            return await dial(*to, self._proofs.make(self.peer))
+            return await dial(*to, self._proofs.create_proof(self.peer))
         except DirectConnectionRejectedError:
-            if not self._proofs.has_next(self.peer):
+            if not self._proofs.has_next_key(self.peer):
                 raise
-        return await dial(*to, self._proofs.make(self.peer, is_next=True))
+        return await dial(*to, self._proofs.create_proof(self.peer, is_next=True))
 
-    async def _serve_by_stream(self) -> None:
-        channel = channel_to(self._identity, self.peer, self.address)
+    async def _serve_over_grpc(self) -> None:
+        channel = open_peer_channel(self._identity, self.peer, self.address)
         stream = GrpcStream(channel, self.name, self._hello)
         try:
-            await self._greet(stream, stream.greet())
-            await self._use(stream)
+            await self._exchange_hello(stream, stream.exchange_hello())
+            await self._use_connection(stream)
         finally:
             await stream.close()
 
-    def _may_answer(self, way: OutboundConnection | GrpcStream) -> bool:
+    def _has_expected_key(self, way: OutboundConnection | GrpcStream) -> bool:
         return self._listed is None or way.identity in self._listed
 
-    async def _greet(
+    async def _exchange_hello(
         self, way: OutboundConnection | GrpcStream, greeting: Awaitable[Hello | None]
     ) -> None:
         """Exchanges hellos and verifies the peer's key and identity."""
@@ -339,10 +341,12 @@ class PeerStream:
             except PeerRefusalError as error:
                 # Any other address may be one that the peer gave up along with stolen keys.
                 is_recorded = self.address == self.addresses[0]
-                if (error.refusal == Refusal.UNKNOWN_PEER and is_recorded) or self._may_answer(way):
+                if (
+                    error.refusal == Refusal.UNKNOWN_PEER and is_recorded
+                ) or self._has_expected_key(way):
                     raise
                 raise _PeerMismatchError(_OTHER_KEY) from error
-            if not self._may_answer(way):
+            if not self._has_expected_key(way):
                 raise _PeerMismatchError(_OTHER_KEY)
             await self._check(hello)
 
@@ -360,7 +364,7 @@ class PeerStream:
                 "wiped or recreated"
             )
 
-    async def _use(self, way: OutboundConnection | GrpcStream) -> None:
+    async def _use_connection(self, way: OutboundConnection | GrpcStream) -> None:
         if self.address not in {self.addresses[0], self.connected_to}:
             _log.warning(
                 "the peer is not at its recorded address", peer=self.peer, using=self.address
@@ -369,7 +373,7 @@ class PeerStream:
         self._warned.clear()
         self._pause_s = RECONNECT_FIRST_S
         try:
-            await way.until_ended()
+            await way.run_until_closed()
         except Exception as error:
             _log.info("connection lost", peer=self.peer, lane=self.name, why=str(error))
             raise
@@ -377,9 +381,9 @@ class PeerStream:
             self.has_called.clear()
             self._way = None
             self._closed_s = time.monotonic()
-            self._lost()
+            self._on_disconnected()
 
-    def _explain(self, error: Exception) -> None:
+    def _report_failure(self, error: Exception) -> None:
         """Logs why a connection failed, and reports rejections to the replica."""
         match error:
             case PeerRefusalError(refusal=Refusal.INCARNATION):
@@ -401,10 +405,12 @@ class PeerStream:
                 self._warn("unexpected peer identity", str(error))
             case ssl.SSLCertVerificationError():
                 self._warn("invalid peer certificate", error.verify_message)
-            case _ if found := _CERTIFICATE_REFUSED.search(_reason(error)):
+            case _ if found := _CERTIFICATE_REFUSED.search(_describe_error(error)):
                 self._warn("invalid peer certificate", found["why"])
             case _ if time.monotonic() - self._closed_s > UNREACHABLE_S:
-                self._warn("the peer cannot be reached", f"{self.address}: {_reason(error)}")
+                self._warn(
+                    "the peer cannot be reached", f"{self.address}: {_describe_error(error)}"
+                )
 
     def _warn(self, event: str, why: str) -> None:
         """Logs a warning, unless the reason is the same as last time."""
@@ -412,12 +418,12 @@ class PeerStream:
             self._warned[self.address] = why
             _log.warning(event, peer=self.peer, why=why)
 
-    def _lost(self) -> None:
+    def _on_disconnected(self) -> None:
         # Deferred, because the caller may be in the middle of a Raft step.
         asyncio.get_running_loop().call_soon(self._events.unreachable, self.peer)
 
 
-def _reason(error: Exception) -> str:
+def _describe_error(error: Exception) -> str:
     if isinstance(error, aio.AioRpcError):
         return error.details() or error.code().name
     names_itself = isinstance(error, ssl.SSLError | socket.gaierror)

@@ -1,13 +1,13 @@
 """The audit log, which records the reads made with AUDIT keys.
 
-An AUDIT key can read everyone's data, so each node logs the requests that it serves for one. `note`
-queues the entry before the response is sent. A worker writes the queue to `reads.sqlite`
+An AUDIT key can read everyone's data, so each node logs the requests that it serves for one.
+`append` queues the entry before the response is sent. A worker writes the queue to `reads.sqlite`
 (storage/audit_log.py) with one fsync, at most once per `TRAIL_INTERVAL_S`. Reads thus never wait
 for an fsync, and a crash loses at most that interval.
 
-A read that cannot be logged is not served. If the disk is full or the file fails, `note` raises and
-the client must use another node. Entries that are already queued are written as soon as possible. A
-corrupt file is renamed, and the new file records the time from which it is complete.
+A read that cannot be logged is not served. If the disk is full or the file fails, `append` raises
+and the client must use another node. Entries that are already queued are written as soon as
+possible. A corrupt file is renamed, and the new file records the time from which it is complete.
 
 Queries run on the same worker, so they see every entry queued before them.
 """
@@ -25,7 +25,7 @@ import structlog
 from tallystick_node.environment import THIS_MACHINE, Environment
 from tallystick_node.errors import AuditLogError
 from tallystick_node.limits import MAX_UNWRITTEN_READS, TRAIL_INTERVAL_S
-from tallystick_node.storage.audit_log import AuditLogFile, AuditLogPage, AuditRead, Wanted
+from tallystick_node.storage.audit_log import AuditLogFile, AuditLogPage, AuditLogQuery, AuditRead
 
 TRAIL_FILE: Final = "reads.sqlite"
 _DAMAGED: Final = ".damaged"
@@ -35,7 +35,7 @@ _Answer = TypeVar("_Answer")
 _log = structlog.get_logger(__name__)
 
 
-def _settle(answer: "asyncio.Future[_Answer]", found: _Answer) -> None:
+def _resolve_future(answer: "asyncio.Future[_Answer]", found: _Answer) -> None:
     if not answer.done():  # otherwise the caller was cancelled
         answer.set_result(found)
 
@@ -43,7 +43,7 @@ def _settle(answer: "asyncio.Future[_Answer]", found: _Answer) -> None:
 class AuditLog:
     """Buffers audit log entries and writes them to SQLite on a worker thread.
 
-    Call `note`, `page` and `stop` on the event loop.
+    Call `append`, `page` and `stop` on the event loop.
     """
 
     def __init__(
@@ -63,7 +63,7 @@ class AuditLog:
         self._worker = machine.worker("read trail")
         self._worker.put(self._write)  # creates the file: the log is complete from now on
 
-    def note(self, read: AuditRead) -> None:
+    def append(self, read: AuditRead) -> None:
         """Queues an entry for writing.
 
         Raises:
@@ -82,7 +82,7 @@ class AuditLog:
         self._unwritten.append(read)
         self._write_soon()
 
-    async def page(self, wanted: Wanted) -> AuditLogPage:
+    async def page(self, wanted: AuditLogQuery) -> AuditLogPage:
         """Returns a page of matching entries, including those not yet written.
 
         Raises:
@@ -107,13 +107,15 @@ class AuditLog:
 
     # -- the worker ------------------------------------------------------------------------------
 
-    def _find(self, wanted: Wanted, answer: "asyncio.Future[AuditLogPage | AuditLogError]") -> None:
+    def _find(
+        self, wanted: AuditLogQuery, answer: "asyncio.Future[AuditLogPage | AuditLogError]"
+    ) -> None:
         self._write()
         try:
-            found: AuditLogPage | AuditLogError = self._try(lambda file: file.page(wanted))
+            found: AuditLogPage | AuditLogError = self._run_on_file(lambda file: file.page(wanted))
         except AuditLogError as error:
             found = error
-        self._worker.tell(_settle, answer, found)
+        self._worker.post_callback(_resolve_future, answer, found)
 
     def _close(self) -> None:
         self._write()
@@ -127,21 +129,21 @@ class AuditLog:
         self._is_due = False
         reads = self._unwritten.copy()
         try:
-            self._try(lambda file: file.append(reads))
+            self._run_on_file(lambda file: file.append(reads))
         except AuditLogError as error:
             if not self._trouble:
                 _log.error(
                     "cannot write the audit log: rejecting reads with AUDIT keys", why=str(error)
                 )
             self._trouble = str(error)
-            self._worker.tell(self._write_soon)
+            self._worker.post_callback(self._write_soon)
             return
         del self._unwritten[: len(reads)]
         if self._trouble:
             _log.warning("the audit log is writable again: serving reads with AUDIT keys")
         self._trouble = ""
 
-    def _try(self, work: Callable[[AuditLogFile], _Answer]) -> _Answer:
+    def _run_on_file(self, work: Callable[[AuditLogFile], _Answer]) -> _Answer:
         """Runs `work` on the file, opening it first if necessary.
 
         Raises:
@@ -154,10 +156,10 @@ class AuditLog:
         except Exception as error:  # any that reached the worker would stop the node
             # corruption, not a subclass such as a full disk
             if type(error) is sqlite3.DatabaseError:
-                self._set_aside(error)
+                self._quarantine_file(error)
             raise AuditLogError(f"{self._path.name}: {error}") from error
 
-    def _set_aside(self, error: Exception) -> None:
+    def _quarantine_file(self, error: Exception) -> None:
         """Renames a corrupt file, so that a new one is created."""
         if self._file is not None:
             self._file.close()

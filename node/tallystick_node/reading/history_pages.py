@@ -30,8 +30,8 @@ from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import NO_ID, EnvelopeId, LedgerId, PrincipalId, object_id
 from tallystick_ledger.limits import EFFECT_BYTES, RECORD_BYTES
 from tallystick_ledger.records import Kind
-from tallystick_node.applying.applied_rows import AppliedBlock, index_of, read_block
-from tallystick_node.applying.history_index import History
+from tallystick_node.applying.applied_rows import AppliedBlock, find_block_index, read_block
+from tallystick_node.applying.history_index import HistoryIndex
 from tallystick_node.errors import DamagedLogError, NodeError
 from tallystick_node.limits import (
     HISTORY_READERS,
@@ -41,7 +41,7 @@ from tallystick_node.limits import (
     MAX_PAGE_COMPARED,
     MAX_PAGE_S,
 )
-from tallystick_node.reading.shared_threads import SharedThreads
+from tallystick_node.reading.shared_threads import FairThreadPool
 from tallystick_node.storage import Store
 
 _CUT: Final = struct.Struct("<IIQ16s32s128s")
@@ -69,7 +69,7 @@ class BadPageTokenError(NodeError):
 
 
 @dataclass(frozen=True, slots=True)
-class Listing:
+class HistoryQuery:
     """A history query: the account, the order and the filters.
 
     Attributes:
@@ -166,49 +166,54 @@ class HistoryReads:
     """Runs history queries on a thread pool with a fair queue per principal."""
 
     def __init__(
-        self, *, kernel: Kernel, store: Store, history: History, monotonic_s: Callable[[], float]
+        self,
+        *,
+        kernel: Kernel,
+        store: Store,
+        history: HistoryIndex,
+        monotonic_s: Callable[[], float],
     ) -> None:
         self._monotonic_s = monotonic_s
         self._ledger_id = LedgerId(kernel.ledger_id)
         self._store = store
         self._history = history
-        self._turns = SharedThreads(HISTORY_READERS, "history-reads")
+        self._turns = FairThreadPool(HISTORY_READERS, "history-reads")
 
     def close(self) -> None:
         self._turns.close()
 
     async def page(
-        self, listing: Listing, low: int, high: int, limit: int, party: bytes = b""
+        self, listing: HistoryQuery, low: int, high: int, limit: int, party: bytes = b""
     ) -> Page:
         """Returns up to `limit` matching records with sequence numbers in [low, high).
 
         `high` must not exceed the next sequence number. `party` identifies the caller for fair
         queuing.
         """
-        return await self._turns.run(party, lambda: self._page(listing, low, high, limit))
+        return await self._turns.run(party, lambda: self._read_page(listing, low, high, limit))
 
-    def _within_time(self, listing: Listing, low: int, high: int) -> tuple[int, int]:
+    def _narrow_to_period(self, listing: HistoryQuery, low: int, high: int) -> tuple[int, int]:
         if listing.since_ns:
             low = max(low, self._store.sequence_of_time(listing.since_ns, high))
         if listing.until_ns:
             high = min(high, self._store.sequence_of_time(listing.until_ns, high))
         return low, high
 
-    def _page(self, listing: Listing, low: int, high: int, limit: int) -> Page:
+    def _read_page(self, listing: HistoryQuery, low: int, high: int, limit: int) -> Page:
         until_s = self._monotonic_s() + MAX_PAGE_S
-        low, high = self._within_time(listing, low, high)
+        low, high = self._narrow_to_period(listing, low, high)
         if low >= high:
             return Page()
         if listing.counterparty:
-            wanted, end = self._shared(listing, low, high)
+            wanted, end = self._counterparty_matches(listing, low, high)
         else:
             most = MAX_PAGE_CANDIDATES if listing.is_filtered else limit
-            wanted, end = self._own(listing, low, high, most)
+            wanted, end = self._account_matches(listing, low, high, most)
         records: list[bytes] = []
         effects: list[bytes] = []
         conts: list[bytes] = []
         looked_at = size = 0
-        for row, own_effects, own_conts in self._rows(listing, wanted):
+        for row, own_effects, own_conts in self._read_rows(listing, wanted):
             looked_at += 1
             if row:
                 records.append(row)
@@ -221,8 +226,8 @@ class HistoryReads:
         position = None if last is None else last + (not listing.newest_first)
         return Page(b"".join(records), b"".join(effects), b"".join(conts), position)
 
-    def _own(
-        self, listing: Listing, low: int, high: int, most: int
+    def _account_matches(
+        self, listing: HistoryQuery, low: int, high: int, most: int
     ) -> tuple[list[tuple[int, int]], int | None]:
         """Returns the (sequence number, tag) of the account's records that may match, and the last
         of those sequence numbers if more remain.
@@ -230,21 +235,21 @@ class HistoryReads:
         search = self._search(
             listing, listing.account, (low, high), most + 1, always=listing.tags()
         )
-        found = list(zip(_numbers(search.sequences), search.tags, strict=True))
+        found = list(zip(_unpack_integers(search.sequences), search.tags, strict=True))
         return found[:most], None if len(found) <= most else found[most - 1][0]
 
-    def _shared(
-        self, listing: Listing, low: int, high: int
+    def _counterparty_matches(
+        self, listing: HistoryQuery, low: int, high: int
     ) -> tuple[list[tuple[int, int]], int | None]:
         """Returns the account's records that may match and also involve the counterparty, in the
-        same form as `_own`.
+        same form as `_account_matches`.
 
         The page always ends at one of the caller's own records. An end that depended on the other
         account would leak the number and timing of that account's records.
         """
         account, other, most = listing.account, listing.counterparty, MAX_PAGE_COMPARED
         search = self._search(listing, account, (low, high), most, always=listing.tags())
-        own, tags = _numbers(search.sequences), search.tags
+        own, tags = _unpack_integers(search.sequences), search.tags
         if not own:
             return [], None
         if listing.newest_first:
@@ -252,7 +257,9 @@ class HistoryReads:
         within, numbers = (own[0], own[-1] + 1), own.tobytes()
         search = self._search(listing, other, within, MAX_PAGE_CANDIDATES, listed=numbers)
         shared: list[tuple[int, int]] = []
-        for sequence, other_tag in zip(_numbers(search.sequences), search.tags, strict=True):
+        for sequence, other_tag in zip(
+            _unpack_integers(search.sequences), search.tags, strict=True
+        ):
             tag = tags[bisect_left(own, sequence)]
             # If either account was only touched by a sweep, the effects decide.
             shared.append((sequence, tag if other_tag & _KIND_MASK else tag & ~_KIND_MASK))
@@ -264,7 +271,7 @@ class HistoryReads:
 
     def _search(
         self,
-        listing: Listing,
+        listing: HistoryQuery,
         account: bytes,
         within: tuple[int, int],
         limit: int,
@@ -287,8 +294,8 @@ class HistoryReads:
         self._history.search(search, account=account, newest_first=listing.newest_first)
         return search
 
-    def _rows(
-        self, listing: Listing, wanted: Sequence[tuple[int, int]]
+    def _read_rows(
+        self, listing: HistoryQuery, wanted: Sequence[tuple[int, int]]
     ) -> Iterator[tuple[bytes, list[bytes], bytes]]:
         """Yields the row, effects and CONT records of each record that may match, up to the limit
         on reads.
@@ -296,7 +303,7 @@ class HistoryReads:
         The row is empty for a candidate that does not match the filter.
         """
         size = 0
-        for index, group in groupby(wanted, lambda each: index_of(self._store, each[0])):
+        for index, group in groupby(wanted, lambda each: find_block_index(self._store, each[0])):
             if size >= MAX_PAGE_BLOCK_BYTES:
                 return
             postings = list(group)
@@ -306,14 +313,14 @@ class HistoryReads:
             cuts = _CUT.iter_unpack(cut_records(block.content, sequences))
             conts, at = cut_conts(block.content, sequences) if listing.with_conts else b"", 0
             for (sequence, tag), cut in zip(postings, cuts, strict=True):
-                row, effects = self._row(listing, block, sequence, tag, cut)
+                row, effects = self._build_row(listing, block, sequence, tag, cut)
                 end = at + RECORD_BYTES * int.from_bytes(cut[-1][_CONT_COUNT], "little")
                 yield row, effects, b"" if _is_hidden(row) else conts[at:end]
                 at = end
 
-    def _row(
+    def _build_row(
         self,
-        listing: Listing,
+        listing: HistoryQuery,
         block: AppliedBlock,
         sequence: int,
         tag: int,
@@ -325,17 +332,17 @@ class HistoryReads:
         effects = [
             effect
             for effect in block.applied.effects_of_record(envelope, index)
-            if listing.account in _accounts_of(effect)
+            if listing.account in _effect_accounts(effect)
         ]
         if not tag & _KIND_MASK:
             effects = [effect for effect in effects if effect[0] in _SWEEPS]
             if listing.counterparty:
                 effects = [
-                    effect for effect in effects if listing.counterparty in _accounts_of(effect)
+                    effect for effect in effects if listing.counterparty in _effect_accounts(effect)
                 ]
             if listing.kinds or not effects:
                 return b"", []
-        result = block.results_of(sequence)
+        result = block.record_results(sequence)
         kind, code = int.from_bytes(record[:2], "little"), int.from_bytes(result[:2], "little")
         if (listing.kinds and kind not in listing.kinds) or (listing.code and code != listing.code):
             return b"", []
@@ -356,7 +363,7 @@ class HistoryReads:
 
     def _created_id(self, envelope_id: bytes, first_sequence: int, index: int) -> bytes:
         """Returns the id of the object that a record created (format.md section 4)."""
-        principal = self._store.principal_of(envelope_id, first_sequence)
+        principal = self._store.find_principal(envelope_id, first_sequence)
         if principal is None:
             raise DamagedLogError(f"the envelope at record {first_sequence} is not in the id index")
         return object_id(self._ledger_id, PrincipalId(principal), EnvelopeId(envelope_id), index)
@@ -373,10 +380,10 @@ def _is_hidden(row: bytes) -> bool:
     return not row or bool(_ROW.unpack(row)[3] & ONLY_EXPIRED)
 
 
-def _accounts_of(effect: bytes) -> tuple[bytes, bytes]:
+def _effect_accounts(effect: bytes) -> tuple[bytes, bytes]:
     _, _, _, debit, credit = _EFFECT.unpack_from(effect)
     return debit, credit
 
 
-def _numbers(packed: bytes) -> "memoryview[int]":
+def _unpack_integers(packed: bytes) -> "memoryview[int]":
     return memoryview(packed).cast("Q")

@@ -83,7 +83,9 @@ class MembershipProofs:
         await self._forget_former_keys()
         is_new = False
         while True:
-            while len(self.store.proved_steps) < len(self.store.steps) and await self.prove_next():
+            while (
+                len(self.store.proved_changes) < len(self.store.steps) and await self.prove_next()
+            ):
                 is_new = True
             is_new = is_new and not await self._save()
             await asyncio.sleep(MEMBERS_CHECK_S)
@@ -102,23 +104,27 @@ class MembershipProofs:
 
     async def _forget_former_keys(self) -> None:
         proved = self.history.newest
-        await self.proofs.run(None, lambda: previous_keys.forget(self.directory, proved))
+        await self.proofs.run(
+            None, lambda: previous_keys.delete_previous_keys(self.directory, proved)
+        )
 
     async def prove_next(self) -> bool:
         """Tries to prove the oldest unproved change and returns whether it succeeded."""
-        step, before = self.store.steps[len(self.store.proved_steps)], self.history.newest
+        step, before = self.store.steps[len(self.store.proved_changes)], self.history.newest
         membership = replace(before, members={each: before.members[each] for each in before.voters})
         try:
-            receipt = await self._receipt(step)
+            receipt = await self._build_receipt(step)
         except (NotReachedError, DamagedLogError) as error:
             _log.warning("failed to prove a membership change", why=str(error))
             return False
         own = checkpoints.without_strangers(receipt.checkpoint, self.genesis, membership)
         peers = self.membership().known
         answers = await asyncio.gather(*(self.ask(peer, step.size) for peer in peers))
-        answers.append(self._kept.get(step.size))
+        answers.append(self._restored_checkpoints.get(step.size))
         notes = [own, *filter(None, (self._read(each, own, membership) for each in answers))]
-        notes += await self.proofs.run(None, lambda: self._by_former_keys(receipt, membership))
+        notes += await self.proofs.run(
+            None, lambda: self._sign_with_former_keys(receipt, membership)
+        )
         merged = checkpoints.merged(notes)
         signers = self._signers(merged, membership)
         if len(signers) < membership.majority:
@@ -128,16 +134,16 @@ class MembershipProofs:
         _log.info("membership change proved", size=step.size, cosigners=sorted(signers))
         return True
 
-    async def signed(self, size: int) -> bytes:
+    async def signed_checkpoint(self, size: int) -> bytes:
         """Returns a signed checkpoint of `size` for a peer, or b"" if unavailable."""
         try:
-            for step in self.store.proved_steps:
+            for step in self.store.proved_changes:
                 if step.size == size:
-                    return self._proof_of(step).checkpoint.encode().encode()
-            for step in self.store.steps[len(self.store.proved_steps) :][:1]:
+                    return self._load_proof(step).checkpoint.encode().encode()
+            for step in self.store.steps[len(self.store.proved_changes) :][:1]:
                 if step.size == size:  # the peer may also have switched keys early
-                    before, receipt = self.history.newest, await self._receipt(step)
-                    sign = partial(self._by_former_keys, receipt, before)
+                    before, receipt = self.history.newest, await self._build_receipt(step)
+                    sign = partial(self._sign_with_former_keys, receipt, before)
                     if notes := await self.proofs.run(None, sign):
                         return checkpoints.merged(notes).encode().encode()
             return (await self.proofs.checkpoint(size)).encode().encode()
@@ -174,8 +180,8 @@ class MembershipProofs:
         """Returns a page of encoded proofs, skipping the first `behind`."""
         found: list[str] = []
         room = STEP_PAGE_BYTES
-        for step in self.store.proved_steps[behind:]:
-            text = self.store.proof_of(step) or ""
+        for step in self.store.proved_changes[behind:]:
+            text = self.store.read_proof(step) or ""
             room -= len(text)
             if room < 0 and found:
                 break
@@ -185,7 +191,7 @@ class MembershipProofs:
     @property
     def file(self) -> MembersFile:
         """The members file, with every membership change that has a signed proof."""
-        steps = tuple(map(self._proof_of, self.store.proved_steps))
+        steps = tuple(map(self._load_proof, self.store.proved_changes))
         return MembersFile(self.genesis, steps, self.addresses, self.certificates)
 
     @property
@@ -206,7 +212,7 @@ class MembershipProofs:
         return self.directory / file_name(self.genesis.ledger_id)
 
     @cached_property
-    def _kept(self) -> dict[int, bytes]:
+    def _restored_checkpoints(self) -> dict[int, bytes]:
         """The signed checkpoints in a members file restored from a backup, by tree size."""
         if not self._path.exists():
             return {}
@@ -224,15 +230,15 @@ class MembershipProofs:
     def history(self) -> History:
         """The membership history, up to the last proved change."""
         count, history = self._known
-        for step in self.store.proved_steps[count:]:
-            receipt = self._proof_of(step)
+        for step in self.store.proved_changes[count:]:
+            receipt = self._load_proof(step)
             size = receipt.leaf_index + 1
             history = history.after(decode(receipt.record), receipt.sequence, size)
             count += 1
         self._known = count, history
         return history
 
-    def _by_former_keys(self, receipt: SignedReceipt, membership: Membership) -> list[Note]:
+    def _sign_with_former_keys(self, receipt: SignedReceipt, membership: Membership) -> list[Note]:
         """Signs a receipt's checkpoint with those of this node's previous keys that `membership`
         lists.
         """
@@ -240,13 +246,13 @@ class MembershipProofs:
         time_ns = self.store.tree_time_ns(tree.size) or receipt.timestamp_ns
         return [
             checkpoints.sign(self.genesis, node, (own, cosigner), (tree.size, tree.root), time_ns)
-            for node, own, cosigner in previous_keys.as_before(self.directory, membership)
+            for node, own, cosigner in previous_keys.load_previous_keys(self.directory, membership)
         ]
 
-    def _proof_of(self, step: MembershipChange) -> SignedReceipt:
-        return SignedReceipt.parse(self.store.proof_of(step) or "")
+    def _load_proof(self, step: MembershipChange) -> SignedReceipt:
+        return SignedReceipt.parse(self.store.read_proof(step) or "")
 
-    async def _receipt(self, step: MembershipChange) -> SignedReceipt:
+    async def _build_receipt(self, step: MembershipChange) -> SignedReceipt:
         found = await self.proofs.run(None, lambda: self.reads.find(step.sequence))
         if found is None:
             raise NotReachedError(f"record {step.sequence} has not been applied yet")

@@ -44,7 +44,7 @@ from tallystick_node.limits import (
 )
 from tallystick_node.peers.identity import NodeIdentity
 from tallystick_node.reading.reads import FoundEnvelope
-from tallystick_node.reading.shared_threads import SharedThreads
+from tallystick_node.reading.shared_threads import FairThreadPool
 from tallystick_node.storage import Store
 
 _CONT_COUNT: Final = slice(4, 6)  # in a record
@@ -98,7 +98,7 @@ class Proofs:
         self._notes: dict[int, Note] = {}  # by size, oldest first
         self._newest_size = 0
         self._newest_at_s = 0.0
-        self._turns = SharedThreads(1, "proofs")
+        self._turns = FairThreadPool(1, "proofs")
 
     def close(self) -> None:
         self._turns.close()
@@ -113,7 +113,9 @@ class Proofs:
             NotReachedError: This node's log is shorter than `size`.
             NoSuchTreeError: `size` is not at a block boundary.
         """
-        return await self.run(party, lambda: self._sign(size) if size else self._newest(0))
+        return await self.run(
+            party, lambda: self._sign(size) if size else self._recent_checkpoint(0)
+        )
 
     async def consistency(self, old_size: int, size: int, party: Hashable = None) -> bytes:
         """Returns the Merkle consistency proof from `old_size` to `size`.
@@ -141,7 +143,7 @@ class Proofs:
         Raises:
             DamagedLogError: The stored envelope does not match the log tree.
         """
-        return await self.run(party, lambda: self._receipt(found, sequence, account, size))
+        return await self.run(party, lambda: self._build_receipt(found, sequence, account, size))
 
     async def run(self, party: Hashable, work: Callable[[], _Answer]) -> _Answer:
         """Runs `work` on the proof thread, in the fair queue of `party`."""
@@ -149,7 +151,7 @@ class Proofs:
 
     # -- proof thread ----------------------------------------------------------------------------
 
-    def _newest(self, leaf_index: int) -> Note:
+    def _recent_checkpoint(self, leaf_index: int) -> Note:
         """Returns a signed checkpoint, at most a second old, that covers `leaf_index`."""
         now_s = self._monotonic_s()
         is_fresh = now_s - self._newest_at_s < CHECKPOINT_INTERVAL_S
@@ -172,7 +174,7 @@ class Proofs:
         log_time_ns = self._store.tree_time_ns(size)
         if log_time_ns is None:
             raise NoSuchTreeError(f"tree size {size} is not at a block boundary")
-        self._remember(size, leaf_count)
+        self._persist_tree_head(size, leaf_count)
         tree = (size, merkle_tiles.root(self._store.tree_hashes, size))
         note = checkpoints.sign(self._genesis, self._node, self._keys, tree, log_time_ns)
         self._notes[size] = note
@@ -180,7 +182,7 @@ class Proofs:
             del self._notes[next(iter(self._notes))]
         return note
 
-    def _remember(self, size: int, leaf_count: int) -> None:
+    def _persist_tree_head(self, size: int, leaf_count: int) -> None:
         """Durably records the Merkle tree before it is signed, so that the node never signs two
         conflicting logs.
         """
@@ -201,15 +203,15 @@ class Proofs:
             self._store.write_signed_tree(leaf_count, merkle_tiles.root(read, leaf_count))
             self._signed_size = leaf_count
 
-    def _receipt(
+    def _build_receipt(
         self, found: FoundEnvelope, sequence: int, account: bytes, size: int
     ) -> SignedReceipt:
         index = sequence - found.first_sequence
         records = found.envelope[ENVELOPE_PREFIX_BYTES:]
         start = index * RECORD_BYTES
         conts = int.from_bytes(records[start : start + RECORD_BYTES][_CONT_COUNT], "little")
-        leaf, leaf_index = self._leaf(found)
-        note = self._sign(size) if size else self._newest(leaf_index)
+        leaf, leaf_index = self._rebuild_leaf(found)
+        note = self._sign(size) if size else self._recent_checkpoint(leaf_index)
         size = checkpoints.Checkpoint.parse(note.text).size
         return SignedReceipt(
             leaf=leaf,
@@ -217,15 +219,15 @@ class Proofs:
             log_path=tuple(merkle_tiles.inclusion_proof(self._store.tree_hashes, leaf_index, size)),
             record_index=index,
             record=records[start : start + RECORD_BYTES * (1 + conts)],
-            record_path=_paths(records, RECORD_BYTES, [index])[0],
+            record_path=_inclusion_paths(records, RECORD_BYTES, [index])[0],
             result=found.results[index * RESULT_BYTES :][:RESULT_BYTES],
-            result_path=_paths(found.results, RESULT_BYTES, [index])[0],
-            effects=_effects(found.effects, index, account),
+            result_path=_inclusion_paths(found.results, RESULT_BYTES, [index])[0],
+            effects=_prove_effects(found.effects, index, account),
             effect_count=len(found.effects) // EFFECT_BYTES,
             checkpoint=note,
         )
 
-    def _leaf(self, found: FoundEnvelope) -> tuple[Leaf, int]:
+    def _rebuild_leaf(self, found: FoundEnvelope) -> tuple[Leaf, int]:
         """Rebuilds an envelope's Merkle leaf, checks it against the tree, and returns it with its
         index.
         """
@@ -243,7 +245,7 @@ class Proofs:
             merkle.root_of(found.results, RESULT_BYTES),
             merkle.root_of(found.effects, EFFECT_BYTES),
         )
-        first_leaf = self._store.first_leaf_of(found.first_sequence)
+        first_leaf = self._store.first_leaf_index(found.first_sequence)
         if first_leaf is None:
             raise DamagedLogError(f"no log tree leaf found for record {found.first_sequence}")
         index = first_leaf + found.position
@@ -252,14 +254,14 @@ class Proofs:
         return leaf, index
 
 
-def _paths(data: bytes, leaf_bytes: int, indices: list[int]) -> list[Path]:
+def _inclusion_paths(data: bytes, leaf_bytes: int, indices: list[int]) -> list[Path]:
     return [
         tuple(path[at : at + HASH_BYTES] for at in range(0, len(path), HASH_BYTES))
         for path in tree_inclusion_paths(data, leaf_bytes, indices)
     ]
 
 
-def _effects(effects: bytes, record_index: int, account: bytes) -> tuple[ProvedEffect, ...]:
+def _prove_effects(effects: bytes, record_index: int, account: bytes) -> tuple[ProvedEffect, ...]:
     """Returns inclusion proofs for a record's effects on `account`.
 
     Keeps only the last `MAX_PROVED_EFFECTS`. Hold expiries come first and can number thousands.
@@ -271,6 +273,6 @@ def _effects(effects: bytes, record_index: int, account: bytes) -> tuple[ProvedE
         if is_its and account in (effect[each] for each in _EFFECT_ACCOUNTS):
             shown[position] = effect
     last = list(shown.items())[-MAX_PROVED_EFFECTS:]
-    paths = _paths(effects, EFFECT_BYTES, [position for position, _ in last])
+    paths = _inclusion_paths(effects, EFFECT_BYTES, [position for position, _ in last])
     proved = zip(last, paths, strict=True)
     return tuple(ProvedEffect(position, effect, path) for (position, effect), path in proved)

@@ -26,10 +26,10 @@ from tallystick_ledger.limits import (
     RECORD_BYTES,
 )
 from tallystick_ledger.state_rows import KeyRow, Table
-from tallystick_node.applying.applied_rows import AppliedBlock, index_of, read_block
+from tallystick_node.applying.applied_rows import AppliedBlock, find_block_index, read_block
 from tallystick_node.errors import DamagedLogError, NodeError
 from tallystick_node.limits import MAX_QUICK_ROWS, READS_OF_ONE_STATE, STATE_READERS
-from tallystick_node.reading.shared_threads import SharedThreads
+from tallystick_node.reading.shared_threads import FairThreadPool
 from tallystick_node.storage import Store
 
 Rows = TypeVar("Rows")
@@ -88,7 +88,7 @@ class Reads:
         status = kernel.status()
         self._next_sequence = status.next_sequence
         self._log_time_ns = status.min_next_timestamp_ns
-        self._turns = SharedThreads(STATE_READERS, "reads")
+        self._turns = FairThreadPool(STATE_READERS, "reads")
         self._order = itertools.count()
         self._waiting_count = 0
         self._by_index: list[tuple[int, int, asyncio.Future[None]]] = []
@@ -115,7 +115,7 @@ class Reads:
     def is_waiting(self) -> bool:
         return self._waiting_count > 0
 
-    def applied(self, index: int, next_sequence: int, log_time_ns: int) -> None:
+    def on_applied(self, index: int, next_sequence: int, log_time_ns: int) -> None:
         """Records apply progress and wakes the waiting reads. Call on the event loop."""
         self._applied_index = max(self._applied_index, index)
         self._next_sequence = max(self._next_sequence, next_sequence)
@@ -233,12 +233,14 @@ class Reads:
         """
         if not 0 < sequence < self._next_sequence:
             return None
-        return _cut_out(read_block(self._store, index_of(self._store, sequence)), sequence)
+        return _extract_envelope(
+            read_block(self._store, find_block_index(self._store, sequence)), sequence
+        )
 
-    def principal_of(self, envelope: bytes, first_sequence: int, code: int) -> bytes | None:
+    def find_principal(self, envelope: bytes, first_sequence: int, code: int) -> bytes | None:
         """Returns the principal that signed an envelope in the log, or None if it is unknown."""
         if code not in (Code.DUPLICATE, Code.ID_CONFLICT):
-            return self._store.principal_of(envelope[_ID], first_sequence)
+            return self._store.find_principal(envelope[_ID], first_sequence)
         # Only the id's first use is indexed. If others copied the id, the key has to decide.
         uses = self._store.uses_of_id(envelope[_ID])
         earlier = [principal for first, principal in uses if first < first_sequence]
@@ -248,7 +250,7 @@ class Reads:
         return None if key is None else KeyRow.decode(key).principal
 
 
-def _cut_out(block: AppliedBlock, sequence: int) -> FoundEnvelope:
+def _extract_envelope(block: AppliedBlock, sequence: int) -> FoundEnvelope:
     for position, (first, count, offset) in enumerate(block.envelopes()):
         if first <= sequence < first + count:
             size = ENVELOPE_PREFIX_BYTES + RECORD_BYTES * count
@@ -260,7 +262,7 @@ def _cut_out(block: AppliedBlock, sequence: int) -> FoundEnvelope:
                 position=position,
                 rules_version=block.header.rules_version,
                 code=block.applied.codes[position],
-                results=block.results_of(first, count),
+                results=block.record_results(first, count),
                 effects=block.applied.effects_of(position),
             )
     raise DamagedLogError(f"record {sequence} is not in the block that the index names")

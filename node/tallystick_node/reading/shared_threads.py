@@ -20,7 +20,7 @@ from tallystick_node.fair_queue import FairQueue
 _Answer = TypeVar("_Answer")
 
 
-class SharedThreads:
+class FairThreadPool:
     """A thread pool that serves callers round-robin.
 
     Use only on the event loop.
@@ -35,7 +35,7 @@ class SharedThreads:
         """Runs `work` on a thread when it is the turn of `party`, and returns the result."""
         future: asyncio.Future[_Answer] = asyncio.get_running_loop().create_future()
         self._queue.push(party, (work, future), 1)
-        self._begin()
+        self._start_next_job()
         return await future
 
     def close(self) -> None:
@@ -44,15 +44,15 @@ class SharedThreads:
             future.cancel()
         self._executor.shutdown(wait=True, cancel_futures=True)
 
-    def _begin(self) -> None:
+    def _start_next_job(self) -> None:
         while self._free and (found := self._queue.pop_fitting(1)) is not None:
             work, future = found[1]
             if not future.done():  # otherwise the caller was cancelled
                 self._free -= 1
                 task = asyncio.get_running_loop().run_in_executor(self._executor, work)
-                task.add_done_callback(partial(self._end, future))
+                task.add_done_callback(partial(self._on_job_done, future))
 
-    def _end(self, future: "asyncio.Future[Any]", task: "asyncio.Future[Any]") -> None:
+    def _on_job_done(self, future: "asyncio.Future[Any]", task: "asyncio.Future[Any]") -> None:
         self._free += 1
         error = None if task.cancelled() else task.exception()
         if future.done():
@@ -63,23 +63,23 @@ class SharedThreads:
             future.set_exception(error)
         else:
             future.set_result(task.result())
-        self._begin()
+        self._start_next_job()
 
 
-class Places:
+class SlotPool:
     """A pool of slots. A party can take another only while it holds fewer than are free."""
 
     def __init__(self) -> None:
         self._taken: Counter[Hashable] = Counter()
 
-    def take(self, party: Hashable, count: int) -> bool:
+    def try_acquire(self, party: Hashable, count: int) -> bool:
         """Takes one of `count` slots and returns whether `party` was within its share."""
         if self._taken[party] >= count - self._taken.total():
             return False
         self._taken[party] += 1
         return True
 
-    def give_back(self, party: Hashable) -> None:
+    def release(self, party: Hashable) -> None:
         self._taken[party] -= 1
         if not self._taken[party]:
             del self._taken[party]

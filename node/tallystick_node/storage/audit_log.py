@@ -57,7 +57,7 @@ class AuditRead:
 
 
 @dataclass(frozen=True, slots=True)
-class Wanted:
+class AuditLogQuery:
     """An audit log query. An entry must match all filters that are not empty or 0.
 
     `about` is an id that the call touched, and `key` the caller's. The period is [`since_ns`,
@@ -121,7 +121,7 @@ class AuditLogFile:
             while self._used_bytes() > self._max_bytes and self._drop_oldest():
                 pass
 
-    def page(self, wanted: Wanted) -> AuditLogPage:
+    def page(self, wanted: AuditLogQuery) -> AuditLogPage:
         above, below = 0, _MAX_INTEGER
         if wanted.behind and wanted.oldest_first:
             above = wanted.behind
@@ -142,14 +142,14 @@ class AuditLogFile:
                 AuditRead(at_ns, key, method, asked, ids, bool(has_more), bool(answered), number)
                 for at_ns, key, method, asked, ids, has_more, answered, number in rows
             ]
-        return AuditLogPage(reads, self._one("SELECT since_ns FROM complete"))
+        return AuditLogPage(reads, self._query_scalar("SELECT since_ns FROM complete"))
 
     def close(self) -> None:
         self._db.close()
 
     def _used_bytes(self) -> int:
-        used = self._one("PRAGMA page_count") - self._one("PRAGMA freelist_count")
-        return used * self._one("PRAGMA page_size")
+        used = self._query_scalar("PRAGMA page_count") - self._query_scalar("PRAGMA freelist_count")
+        return used * self._query_scalar("PRAGMA page_size")
 
     def _drop_oldest(self) -> bool:
         """Deletes the oldest entries and returns whether any could be deleted."""
@@ -157,11 +157,11 @@ class AuditLogFile:
         if first is None or first == last:
             return False
         cut = first + (last - first) // TRAIL_SHARE_DROPPED
-        newest_ns = self._one("SELECT max(at_ns) FROM read WHERE number <= ?", cut)
+        newest_ns = self._query_scalar("SELECT max(at_ns) FROM read WHERE number <= ?", cut)
         self._db.execute("UPDATE complete SET since_ns = max(since_ns, ?)", (newest_ns + 1,))
         self._db.execute("DELETE FROM read WHERE number <= ?", (cut,))
         return True
 
-    def _one(self, question: str, *values: int) -> int:
+    def _query_scalar(self, question: str, *values: int) -> int:
         (value,) = self._db.execute(question, values).fetchone()
         return int(value)

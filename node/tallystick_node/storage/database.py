@@ -75,7 +75,7 @@ from tallystick_node.limits import (
     TABLE_WRITE_BUFFER_BYTES,
 )
 from tallystick_node.process_setup import raise_file_limit
-from tallystick_node.storage.indexes import Index, must_rebuild, note_damage
+from tallystick_node.storage.indexes import Index, must_rebuild, schedule_rebuild
 from tallystick_node.storage.row_encoding import index_key
 
 INDEXES: Final = ("applied", "sequence", "ids", "history", "names", "tree", "operators")
@@ -145,7 +145,7 @@ class Database:
                 f"no store found in {path}. A node whose directory was wiped has lost its vote "
                 "and its log: use `tallystick node recover` to bring it back"
             )
-        with _explained(path):
+        with _translate_errors(path):
             rocks = _open(path, create=False, drop_torn_log=drop_torn_log, turn=turn)
             return cls(rocks, path.parent)
 
@@ -160,7 +160,7 @@ class Database:
         """
         options = _table_options()
         options.set_wal_recovery_mode(DBRecoveryMode.point_in_time())
-        with _explained(path):
+        with _translate_errors(path):
             rocks = Rdict(str(path), options, {}, AccessType.read_only(False))
             row: bytes | None = rocks.get(key)
             rocks.close()
@@ -175,10 +175,10 @@ class Database:
             self.rows.write(batch)
         except Exception as error:
             # RocksDB rejects all writes after a failed compaction of a corrupt index.
-            note_damage(self._directory, error)
+            schedule_rebuild(self._directory, error)
             raise
 
-    def let_history_flush(self) -> None:
+    def wait_for_history_flush(self) -> None:
         """Waits while the history index has too many unflushed write buffers.
 
         That index is written in bursts. If it filled all its buffers, RocksDB would stall every
@@ -216,7 +216,7 @@ class Database:
         name = "rocksdb.size-all-mem-tables"
         return sum(family.property_int_value(name) or 0 for family in self._families)
 
-    def write_out(self) -> None:
+    def flush_memtables(self) -> None:
         """Flushes all memtables, which lets RocksDB delete the WAL. Blocks until done."""
         for family in self._families:
             family.flush(True)
@@ -250,7 +250,7 @@ class Database:
 
 
 @contextmanager
-def _explained(path: Path) -> Iterator[None]:
+def _translate_errors(path: Path) -> Iterator[None]:
     """Converts RocksDB errors into DamagedLogError or StartRefusedError."""
     try:
         yield
@@ -269,7 +269,7 @@ def _open(path: Path, *, create: bool, drop_torn_log: bool = False, turn: int = 
     options = _table_options()
     options.create_if_missing(create)
     rebuild = not create and must_rebuild(path.parent)
-    options.create_missing_column_families(create or rebuild or _lacks_only_added(path))
+    options.create_missing_column_families(create or rebuild or _lacks_only_new_families(path))
     options.set_wal_recovery_mode(
         DBRecoveryMode.point_in_time()
         if drop_torn_log
@@ -299,7 +299,7 @@ def _open(path: Path, *, create: bool, drop_torn_log: bool = False, turn: int = 
     return rocks
 
 
-def _lacks_only_added(path: Path) -> bool:
+def _lacks_only_new_families(path: Path) -> bool:
     """Returns whether the only missing column families were added by later releases."""
     return set(FAMILIES) - set(Rdict.list_cf(str(path))) <= _ADDED
 

@@ -90,10 +90,10 @@ class DerivedRows(NameRows, CardRows, OperatorRows, MembershipChangeRows, TreeRo
                 self.put_names(batch, names)
             if leaves is not None:
                 self.put_leaves(batch, leaves, timestamp_ns)
-            for run in _runs(ids):
+            for run in _split_into_runs(ids):
                 batch.put(_run_key(run, key), run, database.handles["ids"])
             self.put_operators(batch, ids)
-            self.put_steps(batch, steps)
+            self.put_changes(batch, steps)
             self.put_applied_index(batch, index)
             database.write(batch)
         except BaseException as error:  # noqa: BLE001 - any failure here is fatal
@@ -115,13 +115,13 @@ class DerivedRows(NameRows, CardRows, OperatorRows, MembershipChangeRows, TreeRo
 
     def index_of_sequence(self, sequence: int) -> int | None:
         """Returns the log index of the last block that starts at or before `sequence`."""
-        return self._placed(sequence, 0)
+        return self._block_index_field(sequence, 0)
 
-    def first_leaf_of(self, sequence: int) -> int | None:
+    def first_leaf_index(self, sequence: int) -> int | None:
         """Returns the index of the first Merkle leaf of the block that contains `sequence`."""
-        return self._placed(sequence, 2)
+        return self._block_index_field(sequence, 2)
 
-    def _placed(self, sequence: int, number: int) -> int | None:
+    def _block_index_field(self, sequence: int, number: int) -> int | None:
         """Returns field `number` of the index row for the block that contains `sequence`."""
         cursor = self._database.sequence.cursor()
         cursor.seek_for_prev(index_key(sequence))
@@ -171,7 +171,7 @@ class DerivedRows(NameRows, CardRows, OperatorRows, MembershipChangeRows, TreeRo
         """
         return min((first for first, _ in self.uses_of_id(envelope_id)), default=None)
 
-    def principal_of(self, envelope_id: bytes, first_sequence: int) -> bytes | None:
+    def find_principal(self, envelope_id: bytes, first_sequence: int) -> bytes | None:
         """Returns the principal that used up this id at `first_sequence`, or None.
 
         Unlike the state, the index keeps it after the signing key is evicted.
@@ -184,10 +184,10 @@ class DerivedRows(NameRows, CardRows, OperatorRows, MembershipChangeRows, TreeRo
 
         An empty `principal` matches all.
         """
-        for run in self._runs_of(envelope_id):
+        for run in self._rows_covering_id(envelope_id):
             yield from _find(run, envelope_id[::-1] + principal)
 
-    def _runs_of(self, envelope_id: bytes) -> Iterator[bytes]:
+    def _rows_covering_id(self, envelope_id: bytes) -> Iterator[bytes]:
         """Yields the id index rows whose range includes `envelope_id`."""
         wanted = envelope_id[::-1]
         cursor = self._database.ids.cursor()
@@ -195,30 +195,32 @@ class DerivedRows(NameRows, CardRows, OperatorRows, MembershipChangeRows, TreeRo
         while cursor.valid():
             key = cursor.key()
             largest, smallest = key[:ID_BYTES], key[ID_BYTES : 2 * ID_BYTES]
-            if _span(largest) != _span(wanted):
+            if _time_bucket(largest) != _time_bucket(wanted):
                 break
             if smallest <= wanted:
                 yield cursor.value()
             cursor.next()
 
 
-def _span(big_endian_id: bytes) -> int:
+def _time_bucket(big_endian_id: bytes) -> int:
     """Returns the number of the 8.2-second interval in which an id was created. Each row of the id
     index covers only one interval.
     """
     return int.from_bytes(big_endian_id, "big") >> (_ID_TIME_SHIFT + ID_SPAN_BITS)
 
 
-def _runs(ids: bytes) -> Iterator[bytes]:
+def _split_into_runs(ids: bytes) -> Iterator[bytes]:
     """Splits sorted id rows into groups that were each created in the same 8.2-second interval."""
     while ids:
-        last = _span(ids[-ID_ROW_BYTES:][:ID_BYTES])
-        if _span(ids[:ID_BYTES]) == last:
+        last = _time_bucket(ids[-ID_ROW_BYTES:][:ID_BYTES])
+        if _time_bucket(ids[:ID_BYTES]) == last:
             yield ids
             return
         starts = range(0, len(ids), ID_ROW_BYTES)
-        first = _span(ids[:ID_BYTES])
-        cut = starts[bisect_left(starts, first + 1, key=lambda at: _span(ids[at : at + ID_BYTES]))]
+        first = _time_bucket(ids[:ID_BYTES])
+        cut = starts[
+            bisect_left(starts, first + 1, key=lambda at: _time_bucket(ids[at : at + ID_BYTES]))
+        ]
         yield ids[:cut]
         ids = ids[cut:]
 

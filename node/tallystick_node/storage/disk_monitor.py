@@ -15,12 +15,12 @@ import structlog
 from tallystick_node.limits import DISK_CHECK_S, FULL_LEADER_S, RESERVE_STEP_BYTES
 from tallystick_node.metrics import NodeMetrics
 from tallystick_node.storage import Store
-from tallystick_node.storage.disk_space import Fill
+from tallystick_node.storage.disk_space import UsageLevel
 
 _EVENTS: Final = {
-    Fill.LOW: "the disk is getting full",
-    Fill.FULL: "the disk is full: the node rejects new writes",
-    Fill.OUT: "the disk has no room: the node falls behind its leader",
+    UsageLevel.LOW: "the disk is getting full",
+    UsageLevel.FULL: "the disk is full: the node rejects new writes",
+    UsageLevel.OUT: "the disk has no room: the node falls behind its leader",
 }
 
 # The number of check intervals that a flush may take.
@@ -43,15 +43,15 @@ class DiskMonitor:
         self._store = store
         self._hand_over = hand_over
         self._clock_s = clock_s
-        self._said = Fill.AMPLE
+        self._said = UsageLevel.AMPLE
         self._handed_over_s = -FULL_LEADER_S
-        self.is_full = store.room.measure() >= Fill.FULL
-        metrics.watch(
+        self.is_full = store.room.measure() >= UsageLevel.FULL
+        metrics.register_gauge(
             "disk_free_bytes",
             "Free bytes on the disk that holds the store",
             lambda: store.room.free_bytes,
         )
-        metrics.watch(
+        metrics.register_gauge(
             "disk_full",
             "1 while the node rejects new writes because its disk is full, otherwise 0",
             lambda: self.is_full,
@@ -59,10 +59,10 @@ class DiskMonitor:
 
     async def run(self) -> None:
         while True:
-            await self.look()
+            await self.check_space()
             await asyncio.sleep(DISK_CHECK_S)
 
-    async def look(self) -> None:
+    async def check_space(self) -> None:
         """Measures free space, resizes the reserve file, and transfers leadership if the disk is
         full.
         """
@@ -70,19 +70,19 @@ class DiskMonitor:
         before_bytes = room.free_bytes
         fill = room.measure()
         lost_bytes = max(0, before_bytes - room.free_bytes)
-        if fill >= Fill.FULL and self._store.unwritten_bytes() > RESERVE_STEP_BYTES:
-            fill = await self._write_out(lost_bytes)
-        self.is_full = fill >= Fill.FULL
-        self._say(fill)
-        if fill is Fill.OUT:
+        if fill >= UsageLevel.FULL and self._store.unwritten_bytes() > RESERVE_STEP_BYTES:
+            fill = await self._flush_memtables(lost_bytes)
+        self.is_full = fill >= UsageLevel.FULL
+        self._log_usage_level(fill)
+        if fill is UsageLevel.OUT:
             if lost_bytes < RESERVE_STEP_BYTES:  # otherwise another program would consume it too
                 room.release_reserve()
         elif not self.is_full:
-            await asyncio.to_thread(room.keep_reserve)
+            await asyncio.to_thread(room.grow_reserve)
         elif self._clock_s() - self._handed_over_s >= FULL_LEADER_S and await self._hand_over():
             self._handed_over_s = self._clock_s()
 
-    async def _write_out(self, lost_bytes: int) -> Fill:
+    async def _flush_memtables(self, lost_bytes: int) -> UsageLevel:
         """Flushes the memtables if there is room, and returns how full the disk is afterwards.
 
         A flush temporarily needs extra space, and a failed write is fatal. So it waits while
@@ -95,13 +95,13 @@ class DiskMonitor:
             room.release_reserve()
             room.measure()
         if room.free_bytes >= needed_bytes:
-            await asyncio.to_thread(self._store.write_out)
+            await asyncio.to_thread(self._store.flush_memtables)
         return room.measure()
 
-    def _say(self, fill: Fill) -> None:
+    def _log_usage_level(self, fill: UsageLevel) -> None:
         free_mib = self._store.room.free_bytes >> 20
         if fill > self._said:
             (_log.error if self.is_full else _log.warning)(_EVENTS[fill], free_mib=free_mib)
-        elif self._said >= Fill.FULL > fill:
+        elif self._said >= UsageLevel.FULL > fill:
             _log.warning("the disk has room again: the node accepts writes", free_mib=free_mib)
         self._said = fill

@@ -30,7 +30,7 @@ _LOW_MARGINS: Final = 3
 _OUT_SHARE: Final = 4
 
 
-class Fill(IntEnum):
+class UsageLevel(IntEnum):
     AMPLE = 0
     LOW = 1
     FULL = 2
@@ -50,30 +50,30 @@ class DiskSpace:
         self._name = str(directory)  # cached, as it is used on every write
         self._unwritten_bytes = unwritten_bytes
         self._margin_bytes = 0
-        self.fill = Fill.AMPLE
+        self.fill = UsageLevel.AMPLE
         self.free_bytes = 0
 
-    def measure(self) -> Fill:
+    def measure(self) -> UsageLevel:
         disk = os.statvfs(self._directory)
         self.free_bytes = disk.f_bavail * disk.f_frsize
         share = disk.f_blocks * disk.f_frsize // MARGIN_SHARE
         self._margin_bytes = min(share, MAX_MARGIN_BYTES) + self._unwritten_bytes()
         if self.free_bytes < self._margin_bytes // _OUT_SHARE:
-            self.fill = Fill.OUT
+            self.fill = UsageLevel.OUT
         elif self.free_bytes < self._margin_bytes:
-            self.fill = Fill.FULL
+            self.fill = UsageLevel.FULL
         else:
             is_low = self.free_bytes < _LOW_MARGINS * self._margin_bytes
-            self.fill = Fill.LOW if is_low else Fill.AMPLE
+            self.fill = UsageLevel.LOW if is_low else UsageLevel.AMPLE
         return self.fill
 
     def has_room(self, size_bytes: int) -> bool:
         """Returns whether `size_bytes` can be written without free space falling to the lowest
-        level, `Fill.OUT`.
+        level, `UsageLevel.OUT`.
         """
         return _free_bytes(self._name) - size_bytes >= self._margin_bytes // _OUT_SHARE
 
-    def keep_reserve(self) -> None:
+    def grow_reserve(self) -> None:
         """Grows the reserve file to cover the unflushed data, if there is room."""
         wanted = (self._unwritten_bytes() // RESERVE_STEP_BYTES + 1) * RESERVE_STEP_BYTES
         path = self._directory / RESERVE_FILE

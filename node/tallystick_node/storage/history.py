@@ -42,7 +42,7 @@ its number of entries.
 
 
 @dataclass(frozen=True, slots=True)
-class Run:
+class SortedRun:
     """A sorted run of history index entries for the sequence numbers [first, end).
 
     Level 0 is a partial chunk, 1 a chunk, and higher levels merge several lower runs. `is_complete`
@@ -60,13 +60,13 @@ class Run:
 
 
 @dataclass(frozen=True, slots=True)
-class Catalogue:
+class RunCatalog:
     """The list of the history index's sorted runs, in log order, and the chunk size that the index
     was built with.
     """
 
     chunk_records: int
-    runs: tuple[Run, ...] = ()
+    runs: tuple[SortedRun, ...] = ()
 
     def end(self, first: int) -> int:
         """Returns the first sequence number not covered, or `first` if there are no runs."""
@@ -95,7 +95,8 @@ class Catalogue:
             return None
         parts = _RUN.iter_unpack(row[_HEAD.size :])
         runs = tuple(
-            Run(level, first, end, bool(flags & _IS_COMPLETE)) for level, flags, first, end in parts
+            SortedRun(level, first, end, bool(flags & _IS_COMPLETE))
+            for level, flags, first, end in parts
         )
         ends = (run.end for run in runs)
         if any(run.first != end for run, end in zip(runs[1:], ends, strict=False)):
@@ -112,10 +113,10 @@ class HistoryRows:
     def __init__(self, database: Database) -> None:
         self._database = database
 
-    def read_catalogue(self) -> Catalogue | None:
+    def read_catalogue(self) -> RunCatalog | None:
         """Returns the stored catalogue, or None if it is missing or unusable."""
         row: bytes | None = self._database.rows.get(CATALOGUE_KEY)
-        return None if row is None else Catalogue.decode(row)
+        return None if row is None else RunCatalog.decode(row)
 
     def reset_history(self) -> None:
         try:
@@ -126,21 +127,21 @@ class HistoryRows:
         except BaseException as error:  # noqa: BLE001 - any failure here is fatal
             fatal("history: write", error)
 
-    def clear_history_behind(self, end: int) -> None:
+    def delete_orphan_runs(self, end: int) -> None:
         """Deletes the pages of runs that are not in the catalogue and start at or after `end`."""
         levels = range(MAX_HISTORY_LEVEL + 1)
         self._delete([(_PREFIX.pack(level, end), bytes([level + 1])) for level in levels])
 
-    def clear_run(self, run: Run) -> None:
-        self._delete([_range_of(run)])
+    def clear_run(self, run: SortedRun) -> None:
+        self._delete([_key_range(run)])
 
-    def write_pages(self, run: Run, pages: Sequence[Page]) -> None:
+    def write_pages(self, run: SortedRun, pages: Sequence[Page]) -> None:
         """Writes pages of a run. Searches ignore them until `publish` adds the run to the
         catalogue.
         """
         try:
             for start in range(0, len(pages), HISTORY_PAGES_A_WRITE):
-                self._database.let_history_flush()
+                self._database.wait_for_history_flush()
                 batch = self._database.batch()
                 for key, page, _ in pages[start : start + HISTORY_PAGES_A_WRITE]:
                     batch.put(run.prefix + key, page, self._database.handles["history"])
@@ -148,9 +149,9 @@ class HistoryRows:
         except BaseException as error:  # noqa: BLE001 - any failure here is fatal
             fatal("history: write", error)
 
-    def publish(self, catalogue: Catalogue, removed: Sequence[Run] = ()) -> None:
+    def publish(self, catalogue: RunCatalog, removed: Sequence[SortedRun] = ()) -> None:
         """Atomically stores a catalogue and deletes the runs that it replaces."""
-        self._delete([_range_of(run) for run in removed], catalogue)
+        self._delete([_key_range(run) for run in removed], catalogue)
 
     @contextmanager
     def checking_history_pages(self) -> Iterator[None]:
@@ -158,13 +159,13 @@ class HistoryRows:
         try:
             yield
         except HistoryPageError as error:
-            self._database.history.unreadable(error)
+            self._database.history.raise_unreadable(error)
 
     def history_cursor(self) -> Cursor:
         """Returns a cursor over a consistent snapshot of the history index."""
         return self._database.history.cursor()
 
-    def run_pages(self, run: Run) -> Iterator[bytes]:
+    def run_pages(self, run: SortedRun) -> Iterator[bytes]:
         """Yields a run's pages in key order."""
         cursor = self.history_cursor()
         cursor.seek(run.prefix)
@@ -173,7 +174,7 @@ class HistoryRows:
             cursor.next()
 
     def _delete(
-        self, ranges: Iterable[tuple[bytes, bytes]], catalogue: Catalogue | None = None
+        self, ranges: Iterable[tuple[bytes, bytes]], catalogue: RunCatalog | None = None
     ) -> None:
         """Deletes key ranges, atomically with storing `catalogue` if one is given."""
         try:
@@ -187,12 +188,12 @@ class HistoryRows:
             fatal("history: write", error)
 
 
-def _range_of(run: Run) -> tuple[bytes, bytes]:
+def _key_range(run: SortedRun) -> tuple[bytes, bytes]:
     return run.prefix, _PREFIX.pack(run.level, run.first + 1)
 
 
 def search_run(
-    cursor: Cursor, run: Run, search: HistorySearch, *, account: bytes, newest_first: bool
+    cursor: Cursor, run: SortedRun, search: HistorySearch, *, account: bytes, newest_first: bool
 ) -> None:
     """Passes to `search` the pages of a run that may contain the account's index entries.
 

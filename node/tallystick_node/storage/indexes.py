@@ -45,7 +45,7 @@ class Cursor:
         try:
             self._rows.status()
         except Exception as error:  # noqa: BLE001 - rocksdict raises nothing more precise
-            self._index.unreadable(error)
+            self._index.raise_unreadable(error)
         return False
 
     def key(self) -> bytes:
@@ -77,16 +77,16 @@ class Index:
         try:
             value: bytes | None = self._rocks.get(key)
         except Exception as error:  # noqa: BLE001 - rocksdict raises nothing more precise
-            self.unreadable(error)
+            self.raise_unreadable(error)
         return value
 
-    def unreadable(self, error: Exception) -> NoReturn:
+    def raise_unreadable(self, error: Exception) -> NoReturn:
         """Raises UnreadableIndexError, after scheduling a rebuild if the index is corrupt."""
-        note_damage(self._directory, error)
+        schedule_rebuild(self._directory, error)
         raise UnreadableIndexError(f"index {self._name}: {error}; restart the node") from error
 
 
-def note_damage(directory: Path, error: Exception) -> None:
+def schedule_rebuild(directory: Path, error: Exception) -> None:
     """Schedules an index rebuild for the next start if `error` indicates corruption."""
     is_damage = isinstance(error, HistoryPageError) or any(word in str(error) for word in _DAMAGE)
     if not is_damage or must_rebuild(directory):

@@ -14,7 +14,7 @@ Invariants:
 
 1. Every entry from `whole_from` to last_index is in a segment, or has a meta row and a matching
    payload.
-2. A committed entry is never deleted or rewritten with different bytes (see `put_back`).
+2. A committed entry is never deleted or rewritten with different bytes (see `restore_payloads`).
 3. The state row's group number is never below the sync mark.
 
 Only the persist thread may call `write` and `sync`. A failure terminates the process, because the
@@ -104,31 +104,36 @@ class LogRows:
         except OSError as error:
             fatal("persist: sync mark", error)
 
-    def lost_with(self, index: int) -> list[int]:
+    def indexes_to_repair(self, index: int) -> list[int]:
         """Returns the indexes that must be fetched to repair the corrupt entry `index`."""
-        return self._sealed.lost_with(index) if index < self.open_from else [index]
+        return (
+            self._sealed.indexes_to_repair(index) if index < self.first_unsealed_index else [index]
+        )
 
-    def put_back(self, payloads: Mapping[int, bytes]) -> bool:
+    def restore_payloads(self, payloads: Mapping[int, bytes]) -> bool:
         """Durably replaces corrupt payloads. Returns False and writes nothing if the replacements
         do not match the stored digests.
 
-        `payloads` must cover all indexes from `lost_with`, and need not be trusted. A write failure
-        is fatal.
+        `payloads` must cover all indexes from `indexes_to_repair`, and need not be trusted. A write
+        failure is fatal.
 
         Raises:
             DamagedLogError: An entry's meta row is corrupt too.
         """
         index = min(payloads)
-        if index >= self.open_from:
-            return self._put_back_row(index, payloads[index])
+        if index >= self.first_unsealed_index:
+            return self._restore_row(index, payloads[index])
         try:
             return self._sealed.repair(index, payloads)
         except BaseException as error:  # noqa: BLE001 - as in `write` and `sync`
             fatal("repair", error)
 
-    def _put_back_row(self, index: int, payload: bytes) -> bool:
+    def _restore_row(self, index: int, payload: bytes) -> bool:
         key = index_key(index)
-        if _match(index, _decode_meta(index, self._read_metas([key])[0]), payload) is None:
+        if (
+            _entry_if_intact(index, _decode_meta(index, self._read_metas([key])[0]), payload)
+            is None
+        ):
             return False
         try:
             batch = self._database.batch()
@@ -166,14 +171,14 @@ class LogRows:
         """
         cursor = self._database.log.iter()
         cursor.seek_to_first()
-        low = index_of_key(cursor.key()) if cursor.valid() else self.open_from
-        if low >= self.open_from:
+        low = index_of_key(cursor.key()) if cursor.valid() else self.first_unsealed_index
+        if low >= self.first_unsealed_index:
             return
         size = sum(path.stat().st_size for path in self._sealed.paths(low))
         if size < min_bytes:
             return
         try:
-            self._database.free_payloads(low, self.open_from)
+            self._database.free_payloads(low, self.first_unsealed_index)
         except BaseException as error:  # noqa: BLE001 - as in `write` and `sync`
             fatal("seal: free rows", error)
 
@@ -197,7 +202,7 @@ class LogRows:
                 )
             key = index_key(entry.index)
             batch.put(key, entry.payload, database.handles["log"])
-            batch.put(key, EntryMeta.of(entry).encode(), database.handles["meta"])
+            batch.put(key, EntryMeta.from_entry(entry).encode(), database.handles["meta"])
         return entries[-1].index
 
     # -- reading ---------------------------------------------------------------------------------
@@ -220,7 +225,7 @@ class LogRows:
         return self._sealed.row.whole_from == 1
 
     @property
-    def open_from(self) -> int:
+    def first_unsealed_index(self) -> int:
         """The index of the first entry that has not been moved to a segment."""
         return self._sealed.row.last + 1
 
@@ -248,7 +253,7 @@ class LogRows:
         Raises:
             DamagedLogError: An entry is missing or does not match its digest.
         """
-        if low < self.open_from:
+        if low < self.first_unsealed_index:
             is_here = low >= self._sealed.row.whole_from
             return self._sealed.entries(low, high, max_bytes) if is_here else []
         found: list[LogEntry] = []
@@ -260,7 +265,7 @@ class LogRows:
             size += meta.length if meta else 0
             if found and size > max_bytes:
                 break
-            entry = self._checked(index, meta, self._read_payload(index, key))
+            entry = self._verify_entry(index, meta, self._read_payload(index, key))
             if entry is None:
                 break
             found.append(entry)
@@ -269,55 +274,55 @@ class LogRows:
     def payloads(self, low: int, high: int) -> Iterator[tuple[int, bytes]]:
         """Yields (index, payload) for the entries in [low, high), read in bounded chunks.
 
-        In a node, this waits for the repair of damaged segments (`SealedLog.after_repairs`).
+        In a node, this waits for the repair of damaged segments (`SealedLog.retry_after_repair`).
 
         Raises:
             DamagedLogError: An entry is missing or does not match its digest.
         """
         while low < high and (
-            found := self._sealed.after_repairs(partial(self.entries, low, high))
+            found := self._sealed.retry_after_repair(partial(self.entries, low, high))
         ):
             for entry in found:
                 yield entry.index, entry.payload
             low = found[-1].index + 1
 
-    def _checked(
+    def _verify_entry(
         self, index: int, meta: EntryMeta | None, payload: bytes | None
     ) -> LogEntry | None:
         """Verifies an entry, rereading it under the write lock if it does not match.
 
         Returns None if the entry was truncated during the read.
         """
-        entry = _match(index, meta, payload)
+        entry = _entry_if_intact(index, meta, payload)
         if entry is not None:
             return entry
         with self._write_lock:
             # No write is in progress, so a mismatch is corruption, unless the entry was moved.
             if index > self._state.last_index:
                 return None
-            if index < self.open_from:
+            if index < self.first_unsealed_index:
                 return self._sealed.entries(index, index + 1, 0)[0]
             key = index_key(index)
             meta = _decode_meta(index, self._read_metas([key])[0])
-            entry = _match(index, meta, self._read_payload(index, key))
+            entry = _entry_if_intact(index, meta, self._read_payload(index, key))
         if entry is None:
-            raise _damaged(index, "payload or meta row")
+            raise _damage_error(index, "payload or meta row")
         return entry
 
     def _read_metas(self, keys: list[bytes]) -> list[bytes | None]:
         try:
             rows: list[bytes | None] | None = self._database.meta.get([*keys])
         except Exception as error:
-            raise _damaged(index_of_key(keys[0]), f"meta row ({error})") from error
+            raise _damage_error(index_of_key(keys[0]), f"meta row ({error})") from error
         if rows is None:
-            raise _damaged(index_of_key(keys[0]), "meta row")
+            raise _damage_error(index_of_key(keys[0]), "meta row")
         return rows
 
     def _read_payload(self, index: int, key: bytes) -> bytes | None:
         try:
             payload: bytes | None = self._database.log.get(key)
         except Exception as error:
-            raise _damaged(index, f"payload ({error})") from error
+            raise _damage_error(index, f"payload ({error})") from error
         return payload
 
 
@@ -344,7 +349,7 @@ def check_log(
     except DamagedLogError:
         raise
     except Exception as error:  # rocksdict has no specific exception types
-        raise _damaged(expected, f"meta row ({error})") from error
+        raise _damage_error(expected, f"meta row ({error})") from error
     if expected != state.last_index + 1:
         raise DamagedLogError(
             f"the log ends at index {expected - 1}, but the stored Raft state says "
@@ -372,17 +377,17 @@ def _meta_rows(database: Database, first: int) -> Iterator[tuple[int, bytes]]:
 def _check_meta(expected: int, index: int, row: bytes, term_before: int) -> int:
     """Validates one entry's metadata and returns its term."""
     if index != expected:
-        raise _damaged(expected, "meta row")
+        raise _damage_error(expected, "meta row")
     meta = _decode_meta(index, row)
     if meta is None:
-        raise _damaged(index, "meta row")
+        raise _damage_error(index, "meta row")
     term = meta.term
     if term < term_before:
         raise DamagedLogError(f"entry {index} has a lower term than the previous entry", index)
     return term
 
 
-def _match(index: int, meta: EntryMeta | None, payload: bytes | None) -> LogEntry | None:
+def _entry_if_intact(index: int, meta: EntryMeta | None, payload: bytes | None) -> LogEntry | None:
     if meta is None or payload is None or not meta.matches(payload):
         return None
     return LogEntry(index, meta.term, payload)
@@ -392,10 +397,10 @@ def _decode_meta(index: int, row: bytes | None) -> EntryMeta | None:
     try:
         return EntryMeta.decode(row) if row else None
     except ValueError as error:
-        raise _damaged(index, "meta row") from error
+        raise _damage_error(index, "meta row") from error
 
 
-def _damaged(index: int, what: str) -> DamagedLogError:
+def _damage_error(index: int, what: str) -> DamagedLogError:
     return DamagedLogError(
         f"the {what} of log entry {index} is missing or corrupt. This node must not vote or "
         "acknowledge entries until `tallystick node repair` has restored it",

@@ -38,13 +38,13 @@ class MembershipChange:
 class MembershipChangeRows:
     """Reads and writes membership changes and their proofs.
 
-    Call `put_steps` only on the apply thread, and `write_proof` on a single other thread.
+    Call `put_changes` only on the apply thread, and `write_proof` on a single other thread.
     """
 
     def __init__(self, database: Database) -> None:
         self._database = database
-        self._steps = list(_read_steps(database))
-        self._proved_count = sum(self.proof_of(step) is not None for step in self._steps)
+        self._steps = list(_read_changes(database))
+        self._proved_count = sum(self.read_proof(step) is not None for step in self._steps)
 
     @property
     def steps(self) -> Sequence[MembershipChange]:
@@ -52,7 +52,7 @@ class MembershipChangeRows:
         return self._steps
 
     @property
-    def proved_steps(self) -> Sequence[MembershipChange]:
+    def proved_changes(self) -> Sequence[MembershipChange]:
         """The membership changes that have a proof. Changes are proved in order."""
         return self._steps[: self._proved_count]
 
@@ -61,7 +61,7 @@ class MembershipChangeRows:
         unproved = self._steps[self._proved_count :]
         return min(index, unproved[0].index - 1) if unproved else index
 
-    def put_steps(self, batch: WriteBatch, steps: Sequence[MembershipChange]) -> None:
+    def put_changes(self, batch: WriteBatch, steps: Sequence[MembershipChange]) -> None:
         """Adds a block's membership changes to a batch, skipping those already stored before a
         replay.
         """
@@ -73,7 +73,7 @@ class MembershipChangeRows:
                 )
                 self._steps.append(step)
 
-    def proof_of(self, step: MembershipChange) -> str | None:
+    def read_proof(self, step: MembershipChange) -> str | None:
         text: bytes | None = self._database.rows.get(_PROOF + index_key(step.sequence))
         return None if text is None else text.decode()
 
@@ -90,7 +90,7 @@ class MembershipChangeRows:
         self._proved_count += 1
 
 
-def _read_steps(database: Database) -> Iterator[MembershipChange]:
+def _read_changes(database: Database) -> Iterator[MembershipChange]:
     cursor = database.rows.iter()
     cursor.seek(_STEP)
     while cursor.valid() and cursor.key().startswith(_STEP):

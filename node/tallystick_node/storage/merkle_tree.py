@@ -21,7 +21,7 @@ from tallystick_ledger.proofs.merkle import EMPTY_ROOT
 from tallystick_node.errors import DamagedLogError
 from tallystick_node.fatal_errors import fatal
 from tallystick_node.storage.database import Database
-from tallystick_node.storage.row_encoding import checked, checksum, index_key, index_of_key
+from tallystick_node.storage.row_encoding import checksum, index_key, index_of_key, verify_checksum
 
 _SUBTREE_BYTES: Final = 9 + HASH_BYTES  # a key followed by its hash
 _SIGNED_KEY: Final = b"signed"
@@ -52,8 +52,8 @@ class TreeRows:
     def put_leaves(self, batch: WriteBatch, leaves: Leaves, timestamp_ns: int) -> None:
         family = self._database.handles["tree"]
         end = leaves.first + len(leaves.hashes) // HASH_BYTES
-        batch.put(_key(0, leaves.first), leaves.hashes, family)
-        batch.put(_key(_BLOCK_ENDS, end), index_key(timestamp_ns), family)
+        batch.put(_row_key(0, leaves.first), leaves.hashes, family)
+        batch.put(_row_key(_BLOCK_ENDS, end), index_key(timestamp_ns), family)
         for start in range(0, len(leaves.subtrees), _SUBTREE_BYTES):
             subtree = leaves.subtrees[start : start + _SUBTREE_BYTES]
             batch.put(subtree[:-HASH_BYTES], subtree[-HASH_BYTES:], family)
@@ -68,16 +68,16 @@ class TreeRows:
             DamagedLogError: A hash is missing.
         """
         cursor = self._database.tree.cursor()
-        cursor.seek_for_prev(_key(level, first))
+        cursor.seek_for_prev(_row_key(level, first))
         parts = []
         at = first
         while at < first + count:
             if not cursor.valid() or cursor.key()[0] != level:
-                raise _missing(level, at)
+                raise _missing_hash_error(level, at)
             start, hashes = index_of_key(cursor.key()[1:]), cursor.value()
             part = hashes[(at - start) * HASH_BYTES : (first + count - start) * HASH_BYTES]
             if start > at or not part:
-                raise _missing(level, at)
+                raise _missing_hash_error(level, at)
             parts.append(part)
             at += len(part) // HASH_BYTES
             cursor.next()
@@ -96,7 +96,7 @@ class TreeRows:
         if row is None:
             return 0, EMPTY_ROOT
         try:
-            size, root = _SIGNED.unpack(checked(row, _SIGNED.size))
+            size, root = _SIGNED.unpack(verify_checksum(row, _SIGNED.size))
         except ValueError as error:
             raise DamagedLogError(
                 "the stored copy of the last checkpoint that this node signed is corrupt"
@@ -119,22 +119,22 @@ class TreeRows:
 
     def tree_time_ns(self, leaf_count: int) -> int | None:
         """Returns the time of the block that ends at `leaf_count` leaves, or None."""
-        value = self._database.tree.get(_key(_BLOCK_ENDS, leaf_count))
+        value = self._database.tree.get(_row_key(_BLOCK_ENDS, leaf_count))
         return None if value is None else index_of_key(value)
 
     def tree_leaf_count(self) -> int:
         cursor = self._database.tree.cursor()
-        cursor.seek_for_prev(_key(1, 0))
-        if cursor.valid() and cursor.key() == _key(1, 0):
+        cursor.seek_for_prev(_row_key(1, 0))
+        if cursor.valid() and cursor.key() == _row_key(1, 0):
             cursor.prev()
         if not cursor.valid():
             return 0
         return index_of_key(cursor.key()[1:]) + len(cursor.value()) // HASH_BYTES
 
 
-def _key(level: int, first: int) -> bytes:
+def _row_key(level: int, first: int) -> bytes:
     return bytes([level]) + index_key(first)
 
 
-def _missing(level: int, index: int) -> DamagedLogError:
+def _missing_hash_error(level: int, index: int) -> DamagedLogError:
     return DamagedLogError(f"hash {index} of level {level} of the log tree is missing")

@@ -43,7 +43,7 @@ class NameRows:
     def put_names(self, batch: WriteBatch, names: bytes) -> None:
         """Adds a block's new names, in the format of `Applied.names`, to its batch."""
         family = self._database.handles["names"]
-        for name, kind, text, entry in _each(names):
+        for name, kind, text, entry in _parse_entries(names):
             batch.put(_BY_ID + name, entry[ID_BYTES:], family)
             batch.put(_text_key(kind, text) + b"\x00" + name, b"", family)
 
@@ -57,7 +57,7 @@ class NameRows:
             cursor.next()
         return count
 
-    def names_known(self, wanted: int) -> int:
+    def indexed_name_count(self, wanted: int) -> int:
         """Returns the number of indexed names, or `wanted` if the index is known to be complete.
 
         `wanted` is the number of names in the state. A complete index is counted only once, since
@@ -118,7 +118,7 @@ def _text_key(kind: int, text: bytes) -> bytes:
     return _BY_TEXT + _KIND.pack(kind) + text
 
 
-def _each(names: bytes) -> Iterator[tuple[bytes, int, bytes, bytes]]:
+def _parse_entries(names: bytes) -> Iterator[tuple[bytes, int, bytes, bytes]]:
     """Yields the id, kind, text and encoded entry of each name."""
     at = 0
     while at < len(names):

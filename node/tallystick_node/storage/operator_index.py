@@ -72,7 +72,7 @@ class OperatorRows:
         `ids` has the same format as in `write_applied`.
         """
         for principal, place in self._operators.items():
-            for row in _rows_of(ids, principal):
+            for row in _principal_rows(ids, principal):
                 key = _ENVELOPE + row[_SEQUENCE]
                 batch.put(key, bytes((place,)), self._database.handles["operators"])
 
@@ -97,7 +97,7 @@ class OperatorRows:
         return found
 
 
-def _rows_of(ids: bytes, principal: bytes) -> Iterator[bytes]:
+def _principal_rows(ids: bytes, principal: bytes) -> Iterator[bytes]:
     at = ids.find(principal)
     while at >= 0:
         if at % _ID_ROW_BYTES == _PRINCIPAL:

@@ -61,7 +61,7 @@ class LogEntry:
 
 
 @dataclass(frozen=True, slots=True)
-class Recovered:
+class RecoveredState:
     """The Raft state that `Store.open` found on disk and validated.
 
     `hard_state.commit` is raised to the applied index. `runs` has the (first index, term) of each
@@ -95,7 +95,7 @@ class StateRow:
     @classmethod
     def decode(cls, row: bytes) -> Self:
         """Parses the row, raising ValueError if it is corrupt."""
-        magic, term, vote, commit, last, group = _STATE.unpack(checked(row, _STATE.size))
+        magic, term, vote, commit, last, group = _STATE.unpack(verify_checksum(row, _STATE.size))
         if magic != _STATE_MAGIC:
             raise ValueError("the stored Raft hard state has an unknown format version")
         return cls(HardState(term, vote, commit), last, group)
@@ -132,7 +132,7 @@ class EntryMeta:
     kind: DigestKind = DigestKind.SHA_256
 
     @classmethod
-    def of(cls, entry: LogEntry) -> Self:
+    def from_entry(cls, entry: LogEntry) -> Self:
         """Computes an entry's metadata, using the digest that is fastest on this machine."""
         is_tree = _HAS_LANES and len(entry.payload) >= _MIN_TREE_BYTES
         kind = DigestKind.TREE if is_tree else DigestKind.SHA_256
@@ -172,7 +172,7 @@ class OwnerRow:
     @classmethod
     def decode(cls, row: bytes) -> Self:
         """Parses the row, raising ValueError if it is corrupt."""
-        magic, ledger_id, raft_id, incarnation = _OWNER.unpack(checked(row, _OWNER.size))
+        magic, ledger_id, raft_id, incarnation = _OWNER.unpack(verify_checksum(row, _OWNER.size))
         if magic != _OWNER_MAGIC:
             raise ValueError(
                 "the database row that names the store's node and ledger has an unknown format "
@@ -186,7 +186,7 @@ def checksum(row: bytes) -> bytes:
     return short_sha256(row)[:_CHECK_BYTES]
 
 
-def checked(row: bytes, size: int) -> bytes:
+def verify_checksum(row: bytes, size: int) -> bytes:
     """Verifies a row's size and checksum, and returns it without the checksum.
 
     Raises:

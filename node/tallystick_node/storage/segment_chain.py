@@ -29,10 +29,10 @@ from tallystick_node.storage.damage_reports import DamageReports
 from tallystick_node.storage.database import Database
 from tallystick_node.storage.row_encoding import (
     LogEntry,
-    checked,
     checksum,
     index_key,
     index_of_key,
+    verify_checksum,
 )
 from tallystick_node.storage.segments import (
     NO_SEGMENT,
@@ -70,7 +70,7 @@ class SealedRow:
     name: bytes = NO_SEGMENT
     runs: Runs = ()
 
-    def followed_by(self, segment: Segment) -> Self:
+    def with_segment(self, segment: Segment) -> Self:
         """Returns the row with `segment` appended. Raises ValueError if it does not follow."""
         table, term = segment.table, self.runs[-1][1] if self.runs else 0
         if table.first != self.last + 1 or table.previous != self.name or table.runs[0][1] < term:
@@ -89,7 +89,7 @@ class SealedRow:
     @classmethod
     def decode(cls, row: bytes) -> Self:
         """Parses the row, raising ValueError if it is corrupt."""
-        content = checked(row, len(row) - len(checksum(b"")))
+        content = verify_checksum(row, len(row) - len(checksum(b"")))
         magic, runs, whole_from, last, name = _SEALED.unpack_from(content)
         if magic != _MAGIC or len(content) != _SEALED.size + runs * _RUN.size:
             raise ValueError(
@@ -98,7 +98,7 @@ class SealedRow:
         return cls(whole_from, last, name, tuple(_RUN.iter_unpack(content[_SEALED.size :])))
 
 
-class _Named(NamedTuple):
+class _SegmentRef(NamedTuple):
     first: int
     name: bytes
 
@@ -127,7 +127,7 @@ class SealedLog:
                 f"the database row that lists the log segments is corrupt: {error}"
             ) from error
 
-    def begin(self) -> SegmentWriter:
+    def start_segment(self) -> SegmentWriter:
         """Returns a writer for the next segment.
 
         Raises:
@@ -140,7 +140,7 @@ class SealedLog:
 
         `segment` must continue the sealed log, and `batch` must also delete its entries' rows.
         """
-        row = self.row.followed_by(segment)
+        row = self.row.with_segment(segment)
         batch.put(SEGMENT_PREFIX + index_key(segment.first), row.name)
         batch.put(SEALED_KEY, row.encode())
         return row
@@ -153,11 +153,11 @@ class SealedLog:
         Raises:
             DamagedSegmentError: The file is missing or corrupt. It has the first affected index.
         """
-        named = self._named(low)
-        with self._reporting(named, low):
+        named = self._find_segment(low)
+        with self._reporting_damage(named, low):
             return self._open(self._path(named)).entries(low, high, max_bytes)
 
-    def after_repairs(self, read: Callable[[], _T]) -> _T:
+    def retry_after_repair(self, read: Callable[[], _T]) -> _T:
         """Calls `read`, and calls it again whenever a damaged segment that it needs is repaired.
 
         This blocks, so it must not run on the event loop of a running node.
@@ -175,21 +175,21 @@ class SealedLog:
         Raises:
             DamagedSegmentError: The file is missing or corrupt.
         """
-        named = self._named(first)
-        with self._reporting(named, first):
+        named = self._find_segment(first)
+        with self._reporting_damage(named, first):
             yield from self._reopen(named).scrub()
 
     def first_indexes(self) -> list[int]:
         """Returns the first log index of each segment, in order."""
-        return [named.first for named in self._all_named(1)]
+        return [named.first for named in self._list_segments(1)]
 
     def paths(self, low: int = 1) -> list[Path]:
         """Returns the paths of the segment that contains `low` and all later ones, in order."""
-        return [self._path(named) for named in self._all_named(low)]
+        return [self._path(named) for named in self._list_segments(low)]
 
-    def lost_with(self, index: int) -> list[int]:
+    def indexes_to_repair(self, index: int) -> list[int]:
         """Returns the unreadable indexes in the segment that contains `index`."""
-        named = self._named(index)
+        named = self._find_segment(index)
         known = self._salvage(named)
         self._open.cache_clear()  # the file may have been replaced
         return [each for each in self._indexes(named) if each not in known]
@@ -197,19 +197,21 @@ class SealedLog:
     def repair(self, index: int, payloads: Mapping[int, bytes]) -> bool:
         """Rewrites a corrupt segment with `payloads` and returns whether its hash matches.
 
-        `payloads` must cover all indexes from `lost_with`, and need not be trusted. If the hash
-        does not match, the existing file is left unchanged.
+        `payloads` must cover all indexes from `indexes_to_repair`, and need not be trusted. If the
+        hash does not match, the existing file is left unchanged.
 
         Raises:
             OSError: The segment cannot be written.
         """
-        named, runs = self._named(index), self.row.runs
+        named, runs = self._find_segment(index), self.row.runs
         payload_of = {**self._salvage(named), **payloads}
         if any(each not in payload_of for each in self._indexes(named)):
             return False  # the damage has spread since `lost_with`
-        before = self._named(named.first - 1).name if named.first > 1 else NO_SEGMENT
+        before = self._find_segment(named.first - 1).name if named.first > 1 else NO_SEGMENT
         entries = (
-            LogEntry(each, runs[bisect_right(runs, each, key=_first_of) - 1][1], payload_of[each])
+            LogEntry(
+                each, runs[bisect_right(runs, each, key=_first_index) - 1][1], payload_of[each]
+            )
             for each in self._indexes(named)
         )
         repaired = write_segment(self.directory, self._ledger_id, before, entries)
@@ -219,7 +221,7 @@ class SealedLog:
         return repaired.name == named.name
 
     @contextmanager
-    def _reporting(self, named: _Named, low: int) -> Iterator[None]:
+    def _reporting_damage(self, named: _SegmentRef, low: int) -> Iterator[None]:
         """Reports the segment as damaged if a read from index `low` fails."""
         try:
             yield
@@ -227,31 +229,31 @@ class SealedLog:
             self.damage.report(named.first)
             raise DamagedSegmentError(str(error), max(low, error.index), named.first) from error
 
-    def _reopen(self, named: _Named) -> Segment:
+    def _reopen(self, named: _SegmentRef) -> Segment:
         """Opens a segment after evicting it from the page cache, which would hide a bad disk."""
         path = self._path(named)
         with suppress(OSError), path.open("rb") as file:
             os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
         return Segment.open(path)
 
-    def _all_named(self, low: int) -> list[_Named]:
-        found, index = list[_Named](), self.row.last
+    def _list_segments(self, low: int) -> list[_SegmentRef]:
+        found, index = list[_SegmentRef](), self.row.last
         while index >= max(low, self.row.whole_from):
-            found.append(self._named(index))
+            found.append(self._find_segment(index))
             index = found[-1].first - 1
         return found[::-1]
 
-    def _salvage(self, named: _Named) -> dict[int, bytes]:
+    def _salvage(self, named: _SegmentRef) -> dict[int, bytes]:
         """Returns the payloads that can still be read from a segment, by index."""
         try:
             return self._reopen(named).salvage()
         except DamagedLogError:
             return {}
 
-    def _path(self, named: _Named) -> Path:
+    def _path(self, named: _SegmentRef) -> Path:
         return self.directory / file_name(*named)
 
-    def _indexes(self, named: _Named) -> range:
+    def _indexes(self, named: _SegmentRef) -> range:
         last = self.row.last  # read first, because the sealer may add a segment meanwhile
         cursor = self._database.rows.iter()
         cursor.seek(SEGMENT_PREFIX + index_key(named.first + 1))
@@ -259,13 +261,13 @@ class SealedLog:
         end = index_of_key(cursor.key()[len(SEGMENT_PREFIX) :]) if following else last + 1
         return range(named.first, end)
 
-    def _named(self, index: int) -> _Named:
+    def _find_segment(self, index: int) -> _SegmentRef:
         cursor = self._database.rows.iter()
         cursor.seek_for_prev(SEGMENT_PREFIX + index_key(index))
         if not cursor.valid() or not cursor.key().startswith(SEGMENT_PREFIX):
             raise DamagedLogError(f"no log segment contains entry {index}", index)
-        return _Named(index_of_key(cursor.key()[len(SEGMENT_PREFIX) :]), cursor.value())
+        return _SegmentRef(index_of_key(cursor.key()[len(SEGMENT_PREFIX) :]), cursor.value())
 
 
-def _first_of(run: tuple[int, int]) -> int:
+def _first_index(run: tuple[int, int]) -> int:
     return run[0]

@@ -36,7 +36,7 @@ from pathlib import Path
 from typing import Final, Self
 
 from tallystick_ledger.limits import BLOCK_HEADER_BYTES, MAX_BLOCK_BODY_BYTES
-from tallystick_node.directory_sync import private, sync_directory
+from tallystick_node.directory_sync import owner_only_opener, sync_directory
 from tallystick_node.errors import DamagedLogError
 from tallystick_node.limits import (
     CACHED_CHUNKS,
@@ -74,7 +74,7 @@ Chunk = tuple[bytes, list[int]]
 
 
 @dataclass(frozen=True, slots=True)
-class Table:
+class SegmentTable:
     """A segment's table of contents, for log indexes `first` to `last`. The table's hash is the
     segment's name.
 
@@ -137,7 +137,7 @@ class Segment:
     `table` is verified against the file name.
     """
 
-    def __init__(self, path: Path, table: Table, sizes: tuple[int, ...]) -> None:
+    def __init__(self, path: Path, table: SegmentTable, sizes: tuple[int, ...]) -> None:
         """Wraps a parsed table and the compressed chunk sizes. Use `open` instead."""
         self.path = path
         self.table = table
@@ -166,7 +166,7 @@ class Segment:
                 raise ValueError(
                     "the log segment's table of contents does not match the hash in the file name"
                 )
-            table = Table.decode(content)
+            table = SegmentTable.decode(content)
             if len(sizes) != len(table.chunks) or sum(sizes) != start or table.first != first:
                 raise ValueError(
                     "the log segment's table of contents is inconsistent with the file"
@@ -201,7 +201,7 @@ class Segment:
         for at in range(bisect_right(self._starts, low) - 1, len(self._starts)):
             if self._starts[at] >= high:
                 break
-            for entry in self._entries_of(at, _cached_chunk(self, at), low, high):
+            for entry in self._chunk_entries(at, _cached_chunk(self, at), low, high):
                 size += len(entry.payload)
                 if found and size > max_bytes:
                     return found
@@ -213,7 +213,7 @@ class Segment:
         found: dict[int, bytes] = {}
         for at in range(len(self._starts)):
             with suppress(DamagedLogError):
-                entries = self._entries_of(at, self.chunk(at), self.first, self.last + 1)
+                entries = self._chunk_entries(at, self.chunk(at), self.first, self.last + 1)
                 found |= {entry.index: entry.payload for entry in entries}
         return found
 
@@ -225,13 +225,13 @@ class Segment:
         """Verifies one chunk at a time and yields its size. Raises like `verify`."""
         return (len(self._read(at)) for at in range(len(self._starts)))
 
-    def _indexes_of(self, at: int) -> range:
+    def _chunk_indexes(self, at: int) -> range:
         end = self._starts[at + 1] if at + 1 < len(self._starts) else self.last + 1
         return range(self._starts[at], end)
 
-    def _entries_of(self, at: int, chunk: Chunk, low: int, high: int) -> Iterator[LogEntry]:
+    def _chunk_entries(self, at: int, chunk: Chunk, low: int, high: int) -> Iterator[LogEntry]:
         """Yields the entries in [low, high) of the chunk numbered `at`."""
-        (content, offsets), indexes, runs = chunk, self._indexes_of(at), self.table.runs
+        (content, offsets), indexes, runs = chunk, self._chunk_indexes(at), self.table.runs
         for index in range(max(low, indexes.start), min(high, indexes.stop)):
             _, term = runs[bisect_right(runs, index, key=lambda run: run[0]) - 1]
             place = index - indexes.start
@@ -239,7 +239,7 @@ class Segment:
 
     def chunk(self, at: int) -> Chunk:
         """Reads the chunk numbered `at` from the file. Raises like `verify`."""
-        content, count = self._read(at), len(self._indexes_of(at))
+        content, count = self._read(at), len(self._chunk_indexes(at))
         lengths = struct.unpack_from(f"<{count}I", content)
         return content, list(accumulate(lengths, initial=count * _SIZE.size))
 
@@ -295,7 +295,7 @@ class SegmentWriter:
         self._previous = previous
         self._first = self.next_index = first
         self._temporary = directory / temporary
-        self._file = open(self._temporary, "wb", opener=private)  # noqa: SIM115
+        self._file = open(self._temporary, "wb", opener=owner_only_opener)  # noqa: SIM115
         self._lengths: list[int] = []
         self._payloads: list[bytes] = []
         self._waiting_bytes = self._unsynced_bytes = 0
@@ -333,7 +333,7 @@ class SegmentWriter:
             self._write_chunk()
         if not self._chunks:
             raise ValueError("a segment must have at least one entry")
-        table = Table(
+        table = SegmentTable(
             self._first,
             self.next_index - 1,
             self._ledger_id,

@@ -53,7 +53,7 @@ class Snapshots:
         digest = hashlib.sha256()
         with unfinished.open("wb", buffering=0) as file:
             unsynced_bytes = 0
-            for piece in _pieces(_HEAD.pack(_MAGIC, 0, index, len(state)), state):
+            for piece in _iter_chunks(_HEAD.pack(_MAGIC, 0, index, len(state)), state):
                 digest.update(piece)
                 _write_all(file.fileno(), piece)
                 unsynced_bytes += len(piece)
@@ -80,7 +80,7 @@ class Snapshots:
         """Returns the size of the newest snapshot file, or 0 if there is none."""
         return next((path.stat().st_size for path in self._paths()), 0)
 
-    def damaged(self) -> list[Path]:
+    def damaged_files(self) -> list[Path]:
         return [path for path in self._paths() if _read(path) is None]
 
     def _paths(self) -> list[Path]:
@@ -88,7 +88,7 @@ class Snapshots:
         return sorted(self._directory.glob(f"*{_SUFFIX}"), reverse=True)
 
 
-def _pieces(head: bytes, state: bytes | Checkpoint) -> Iterator[memoryview]:
+def _iter_chunks(head: bytes, state: bytes | Checkpoint) -> Iterator[memoryview]:
     yield memoryview(head)
     if isinstance(state, Checkpoint):
         for piece in state:

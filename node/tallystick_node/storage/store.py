@@ -42,7 +42,7 @@ from tallystick_node.storage.log import STATE_KEY, LogRows, check_log
 from tallystick_node.storage.row_encoding import (
     HardState,
     OwnerRow,
-    Recovered,
+    RecoveredState,
     StateRow,
     index_key,
     index_of_key,
@@ -60,7 +60,7 @@ _CHECKPOINTS: Final = "checkpoints"
 _log = structlog.get_logger(__name__)
 
 
-class Owner(Protocol):
+class StoreOwner(Protocol):
     """The identity that a store belongs to, such as a `NodeIdentity`."""
 
     @property
@@ -80,7 +80,7 @@ class Store(LogRows, DerivedRows, HistoryRows):
     """All durable state of one node.
 
     Log writes and syncs run on the persist thread, `write_applied` on the apply thread, and
-    `write_checkpoint` and the history index on one thread each. Any thread may read. A failed write
+    `write_snapshot` and the history index on one thread each. Any thread may read. A failed write
     or sync terminates the process.
 
     Attributes:
@@ -103,7 +103,7 @@ class Store(LogRows, DerivedRows, HistoryRows):
         DerivedRows.__init__(self, database)
         HistoryRows.__init__(self, database)
         self._checkpoints = checkpoints
-        self._recovered = Recovered(state.hard_state, runs, state.last_index)
+        self._recovered = RecoveredState(state.hard_state, runs, state.last_index)
         self.room = room
         self.turn = turn
 
@@ -111,7 +111,7 @@ class Store(LogRows, DerivedRows, HistoryRows):
     def create(
         cls,
         directory: Path,
-        owner: Owner,
+        owner: StoreOwner,
         *,
         term: int = 0,
         recovery: bytes = b"",
@@ -151,7 +151,7 @@ class Store(LogRows, DerivedRows, HistoryRows):
     def open(
         cls,
         directory: Path,
-        owner: Owner,
+        owner: StoreOwner,
         *,
         for_repair: bool = False,
         database: type[Database] = Database,
@@ -203,10 +203,10 @@ class Store(LogRows, DerivedRows, HistoryRows):
         """Returns the size of the memtables, whose data is on disk only in the WAL."""
         return self._database.unwritten_bytes()
 
-    def write_out(self) -> None:
+    def flush_memtables(self) -> None:
         """Flushes all memtables to free the WAL. Blocks until done; a failure is fatal."""
         try:
-            self._database.write_out()
+            self._database.flush_memtables()
         except Exception as error:  # noqa: BLE001 - rocksdict raises nothing more precise
             fatal("store: write out", error)
 
@@ -218,7 +218,7 @@ class Store(LogRows, DerivedRows, HistoryRows):
         self._database.close()
 
     @property
-    def recovered(self) -> Recovered:
+    def recovered(self) -> RecoveredState:
         """The Raft state that was found when the store was opened."""
         return self._recovered
 
@@ -229,7 +229,7 @@ class Store(LogRows, DerivedRows, HistoryRows):
 
     # -- snapshots -------------------------------------------------------------------------------
 
-    def note_applied(self, index: int) -> None:
+    def record_applied(self, index: int) -> None:
         """Records, without syncing, that the entries up to `index` are applied.
 
         Call on the apply thread, before it writes another block. A failure is fatal.
@@ -241,10 +241,10 @@ class Store(LogRows, DerivedRows, HistoryRows):
         except BaseException as error:  # noqa: BLE001 - any failure here is fatal
             fatal("apply: write", error)
 
-    def write_checkpoint(self, applied_index: int, state: bytes | Checkpoint) -> None:
+    def write_snapshot(self, applied_index: int, state: bytes | Checkpoint) -> None:
         """Syncs the database and writes a state snapshot, unless the disk is full.
 
-        Call `note_applied` first. The sync is needed because replay starts after the snapshot and
+        Call `record_applied` first. The sync is needed because replay starts after the snapshot and
         does not rewrite earlier derived rows. A crash leaves the older snapshots intact, and a
         skipped snapshot only lengthens the next replay. A write failure is fatal.
         """
@@ -259,13 +259,13 @@ class Store(LogRows, DerivedRows, HistoryRows):
             fatal("checkpoint", error)
 
     @property
-    def checkpoint_bytes(self) -> int:
+    def snapshot_bytes(self) -> int:
         """The size of the newest snapshot file, or 0 if there is none."""
         return self._checkpoints.newest_bytes()
 
-    def load_checkpoint(self) -> tuple[int, bytes] | None:
+    def load_snapshot(self) -> tuple[int, bytes] | None:
         """Returns the index and state of the newest intact snapshot, or None."""
-        for path in self._checkpoints.damaged():
+        for path in self._checkpoints.damaged_files():
             _log.warning("skipped a damaged snapshot", path=str(path))
         return self._checkpoints.newest()
 
@@ -293,7 +293,7 @@ class Store(LogRows, DerivedRows, HistoryRows):
         kept: bytes | None = self._database.rows.get(RECOVERY_KEY)
         return kept
 
-    def keep_recovery(self, recovery: bytes, gone: Collection[int]) -> None:
+    def save_recovery(self, recovery: bytes, gone: Collection[int]) -> None:
         """Durably stores a signed node recovery, and forgets the incarnations of the peers in
         `gone`.
 
@@ -325,7 +325,7 @@ def _open_database(database: type[Database], path: Path, mark: SyncMark, turn: i
         return database.open(path, drop_torn_log=True, turn=turn)
 
 
-def _check_owner(database: Database, owner: Owner) -> None:
+def _check_owner(database: Database, owner: StoreOwner) -> None:
     row: bytes | None = database.rows.get(OWNER_KEY)
     if row is None:
         raise NotInitialisedError(

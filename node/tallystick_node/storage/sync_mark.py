@@ -22,7 +22,7 @@ from pathlib import Path
 from typing import Final, Self
 
 from tallystick_node.errors import DamagedLogError, NotInitialisedError
-from tallystick_node.storage.row_encoding import checked, checksum
+from tallystick_node.storage.row_encoding import checksum, verify_checksum
 
 MARK_FILE: Final = "SYNCED"
 _MARK: Final = struct.Struct("<4sQ")
@@ -73,7 +73,7 @@ class SyncMark:
                 f"{path} is missing: cannot verify that the store has all synced writes"
             ) from error
         try:
-            row = checked(os.pread(descriptor, 64, 0), _MARK.size)
+            row = verify_checksum(os.pread(descriptor, 64, 0), _MARK.size)
         except ValueError as error:
             os.close(descriptor)
             raise DamagedLogError(

@@ -33,7 +33,7 @@ _REVOKING_EXTRA_SHARE: Final = 16
 
 
 @dataclass(eq=False)
-class LogBudget:
+class DailyWriteQuota:
     """Limits each principal to `daily_bytes` of log per day, using a leaky bucket. `clock_s` must
     be monotonic.
     """

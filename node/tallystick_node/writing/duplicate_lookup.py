@@ -34,7 +34,7 @@ from tallystick_ledger.limits import (
     ENVELOPE_PREFIX_BYTES,
 )
 from tallystick_ledger.state_rows import KeyRow, Table
-from tallystick_node.applying.applied_rows import AppliedBlock, index_of, read_block
+from tallystick_node.applying.applied_rows import AppliedBlock, find_block_index, read_block
 from tallystick_node.errors import DamagedLogError
 from tallystick_node.limits import (
     MAX_ID_LOOKUP_S,
@@ -43,10 +43,10 @@ from tallystick_node.limits import (
     MIN_BLOCK_COST_BYTES,
     ORIGINAL_WAIT_S,
 )
-from tallystick_node.reading.shared_threads import SharedThreads
+from tallystick_node.reading.shared_threads import FairThreadPool
 from tallystick_node.storage import Store
-from tallystick_node.writing.responses import Original
-from tallystick_node.writing.verify import header_signature_holds
+from tallystick_node.writing.responses import OriginalResult
+from tallystick_node.writing.verify import has_valid_header_signature
 
 WaitForSequence = Callable[[int, float], Awaitable[None]]
 """Waits for a sequence number to be applied, with a timeout in seconds."""
@@ -75,10 +75,12 @@ class DuplicateLookup:
     on_failure: Callable[[BaseException], None] = lambda _: None
 
     def __post_init__(self) -> None:
-        self._thread = SharedThreads(1, "earlier answers")
+        self._thread = FairThreadPool(1, "earlier answers")
         self.close = self._thread.close
 
-    async def by_sequence(self, first_sequences: Sequence[int]) -> Mapping[int, Original | Code]:
+    async def by_sequence(
+        self, first_sequences: Sequence[int]
+    ) -> Mapping[int, OriginalResult | Code]:
         """Returns the original results of the envelopes that start at these sequence numbers, up to
         a limit on reads. One that cannot be read gets UNAVAILABLE, which leaves its outcome open.
 
@@ -88,7 +90,7 @@ class DuplicateLookup:
         await self.wait(max(first_sequences), ORIGINAL_WAIT_S)
         return await self._run(partial(self._read, sorted(set(first_sequences))))
 
-    async def by_header(self, envelopes: Sequence[bytes]) -> Sequence[Original | Code]:
+    async def by_header(self, envelopes: Sequence[bytes]) -> Sequence[OriginalResult | Code]:
         """Returns the original result of each envelope that cannot be executed any more, or a code.
 
         The code is TOO_LATE (it is not in the ledger and never will be), UNKNOWN_SIGNER (likewise,
@@ -109,16 +111,16 @@ class DuplicateLookup:
 
     def _read(
         self, wanted: Sequence[int], failures: list[DamagedLogError]
-    ) -> dict[int, Original | Code]:
+    ) -> dict[int, OriginalResult | Code]:
         """Reads the original results of the envelopes at these sorted sequence numbers, up to a
         limit on reads.
         """
-        found: dict[int, Original | Code] = {}
+        found: dict[int, OriginalResult | Code] = {}
         budget = MAX_ORIGINAL_BYTES
         at = 0
         while at < len(wanted) and budget > 0:
             try:
-                block = self._block_of(wanted[at])
+                block = self._read_block(wanted[at])
             except DamagedLogError as error:
                 failures.append(error)
                 found[wanted[at]], block = Code.UNAVAILABLE, None
@@ -130,7 +132,7 @@ class DuplicateLookup:
                     end += 1
                 here = set(wanted[at:end])
                 found |= {
-                    first: _original(block, first, count)
+                    first: _original_result(block, first, count)
                     for first, count, _ in block.envelopes()
                     if first in here
                 }
@@ -139,11 +141,11 @@ class DuplicateLookup:
 
     def _find(
         self, envelopes: Sequence[bytes], failures: list[DamagedLogError]
-    ) -> list[Original | Code]:
+    ) -> list[OriginalResult | Code]:
         until_s = self.monotonic_s() + MAX_ID_LOOKUP_S
         # Read before the lookups, so they find everything ordered up to this time.
         log_time_ns = self.kernel.status().min_next_timestamp_ns
-        found: list[Original | Code] = [Code.OVERLOADED] * len(envelopes)
+        found: list[OriginalResult | Code] = [Code.OVERLOADED] * len(envelopes)
         for number, envelope in enumerate(envelopes):
             if self.monotonic_s() >= until_s:
                 break
@@ -154,15 +156,15 @@ class DuplicateLookup:
                 found[number] = Code.UNAVAILABLE
         return found
 
-    def _find_one(self, envelope: bytes, log_time_ns: int) -> Original | Code:
-        if not header_signature_holds(envelope):
+    def _find_one(self, envelope: bytes, log_time_ns: int) -> OriginalResult | Code:
+        if not has_valid_header_signature(envelope):
             return Code.BAD_SIGNATURE
         key = self.kernel.row(Table.KEY, envelope[_KEY])
         if key is None:
             # An evicted key never returns, so the index decides once it has reached the state.
             if self.kernel.status().tree_size > self.store.tree_leaf_count():
                 return Code.OVERLOADED
-            return self._indexed(envelope, b"", Code.UNKNOWN_SIGNER)
+            return self._find_in_index(envelope, b"", Code.UNKNOWN_SIGNER)
         principal, envelope_id = key[_KEY_PRINCIPAL], envelope[_ID]
         valid_until_ns = int.from_bytes(envelope[_VALID_UNTIL], "little")
         if valid_until_ns >= log_time_ns:
@@ -170,9 +172,11 @@ class DuplicateLookup:
             return Code.OVERLOADED
         if self.kernel.live_id(principal, envelope_id) is not None:
             return Code.OVERLOADED  # ordered since admission, so a retry gets DUPLICATE
-        return self._indexed(envelope, principal, Code.TOO_LATE)
+        return self._find_in_index(envelope, principal, Code.TOO_LATE)
 
-    def _indexed(self, envelope: bytes, principal: bytes, absent: Code) -> Original | Code:
+    def _find_in_index(
+        self, envelope: bytes, principal: bytes, absent: Code
+    ) -> OriginalResult | Code:
         """Returns an envelope's original result, or `absent` if the id index proves that it has
         none. `principal` is empty if it is unknown.
         """
@@ -182,26 +186,28 @@ class DuplicateLookup:
                 return found
         return absent if self.store.is_whole and len(uses) <= MAX_ID_USES else Code.UNAVAILABLE
 
-    def _original_at(self, sequence: int, envelope: bytes) -> Original | None:
+    def _original_at(self, sequence: int, envelope: bytes) -> OriginalResult | None:
         """Returns the results of the envelope at `sequence` if it has the same content as the
         resubmitted one.
         """
-        block = self._block_of(sequence)
+        block = self._read_block(sequence)
         for first, count, offset in block.envelopes():
             if first == sequence:
                 known = block.content[offset : offset + len(envelope)]
                 # One header can have many valid signatures.
                 same = _without_signature(known) == _without_signature(envelope)
-                return _original(block, first, count) if same else None
+                return _original_result(block, first, count) if same else None
         raise DamagedLogError(f"the id index names record {sequence}, where no envelope starts")
 
-    def _block_of(self, sequence: int) -> AppliedBlock:
-        return read_block(self.store, index_of(self.store, sequence))
+    def _read_block(self, sequence: int) -> AppliedBlock:
+        return read_block(self.store, find_block_index(self.store, sequence))
 
 
 def _without_signature(envelope: bytes) -> tuple[bytes, bytes]:
     return envelope[:ENVELOPE_HEADER_BYTES], envelope[ENVELOPE_PREFIX_BYTES:]
 
 
-def _original(block: AppliedBlock, first: int, count: int) -> Original:
-    return Original(first, block.timestamp_ns(first), count, block.results_of(first, count))
+def _original_result(block: AppliedBlock, first: int, count: int) -> OriginalResult:
+    return OriginalResult(
+        first, block.timestamp_ns(first), count, block.record_results(first, count)
+    )

@@ -49,22 +49,22 @@ class GroupCommit:
         self._commit_s = 0.0
 
     @property
-    def is_awaited(self) -> bool:
+    def is_collecting(self) -> bool:
         """Whether the next group is waiting for more messages."""
         return self._timer is not None
 
     @property
     def expects_more_messages(self) -> bool:
         """Whether the last group had several messages, or a wait is in progress."""
-        return self._last_group > 1 or self.is_awaited
+        return self._last_group > 1 or self.is_collecting
 
-    def proposed(self, messages: int) -> None:
+    def on_proposed(self, messages: int) -> None:
         self._last_group = messages
         self._may_leave = False
         if messages > GROUP_WAIT_ABOVE:
             self._wait(UNCOMMITTED_WAIT_S)
 
-    def committed(self, took_s: float) -> None:
+    def on_committed(self, took_s: float) -> None:
         """Records that all proposals have committed, the last after `took_s` seconds."""
         self._may_leave = True
         self._commit_s += (took_s - self._commit_s) / SMOOTHING
@@ -72,17 +72,17 @@ class GroupCommit:
             wait_s = GROUP_WAIT_COMMITS * self._commit_s
             self._wait(min(max(wait_s, GROUP_WAIT_S), GROUP_WAIT_LONGEST_S))
 
-    def arrived(self, messages: int) -> None:
+    def on_arrival(self, messages: int) -> None:
         """Ends the wait early if as many messages are queued as the last group had."""
-        if self.is_awaited and self._may_leave and messages >= self._last_group:
+        if self.is_collecting and self._may_leave and messages >= self._last_group:
             self._complete()
 
-    def refused(self) -> None:
+    def on_proposal_dropped(self) -> None:
         """Starts a short backoff after Raft dropped a proposal."""
         self._may_leave = False
         self._wait(GROUP_WAIT_S)
 
-    def forget(self) -> None:
+    def reset(self) -> None:
         """Cancels the wait and resets the load estimate, after a loss of leadership."""
         self._end_wait()
         self._last_group = 0

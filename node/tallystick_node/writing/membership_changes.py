@@ -34,13 +34,13 @@ class Proposer(Protocol):
         """Whether this node may propose and no membership change is pending."""
 
 
-class Witness(Protocol):
+class PeerHealthSource(Protocol):
     """Reports the health of peers. Implemented by `LeaderEligibility`."""
 
-    def keeps_up(self, peer: int) -> bool:
+    def is_caught_up(self, peer: int) -> bool:
         """Returns whether `peer` has kept up with the log for a while."""
 
-    def answers(self, peer: int) -> bool:
+    def is_responsive(self, peer: int) -> bool:
         """Returns whether `peer` has recently responded to a health probe."""
 
 
@@ -51,18 +51,18 @@ class MembershipChanger:
     raft_id: int
     membership: Callable[[], Membership]
     proposer: Proposer
-    witness: Witness
+    witness: PeerHealthSource
     submit: Callable[[Members], Awaitable[SubmitResponse]]
 
     async def run(self) -> None:
         while True:
             await asyncio.sleep(MEMBERS_CHECK_S)
-            step = self.next_step() if self.proposer.may_change_members else None
+            step = self.next_change() if self.proposer.may_change_members else None
             if step is not None:
                 _log.info("next nodes", raft_id=step.raft_id, role=step.role.name)
                 await self.submit(step)
 
-    def next_step(self) -> Members | None:
+    def next_change(self) -> Members | None:
         """Returns the next membership change that keeps a quorum available, or None.
 
         Additions come before removals, so a node leaves only after its replacement has joined.
@@ -75,9 +75,11 @@ class MembershipChanger:
     def _keeps_quorum(self, step: Members) -> bool:
         membership = self.membership()
         if step.role is NodeRole.VOTER:
-            return step.raft_id in membership.voters or self.witness.keeps_up(step.raft_id)
+            return step.raft_id in membership.voters or self.witness.is_caught_up(step.raft_id)
         if step.role is NodeRole.GONE and step.raft_id in membership.voters:
             staying = membership.voters - {step.raft_id}
-            there = [each for each in staying if each == self.raft_id or self.witness.answers(each)]
+            there = [
+                each for each in staying if each == self.raft_id or self.witness.is_responsive(each)
+            ]
             return 2 * len(there) > len(staying)
         return True

@@ -44,7 +44,7 @@ from tallystick_ledger.limits import RESULT_BYTES
 from tallystick_node.applying.applied_rows import ROW_BYTES
 from tallystick_node.consensus.replica import ChainTip, CommittedEntry
 from tallystick_node.errors import AdmissionError, NotLeaderError, ProposalRefusedError
-from tallystick_node.fair_queue import ConnectionTable, FairQueue, Standing
+from tallystick_node.fair_queue import ConnectionTable, FairQueue, Reputation
 from tallystick_node.fatal_errors import fatal, is_failure
 from tallystick_node.limits import (
     BULK_BLOCK_BYTES,
@@ -62,14 +62,14 @@ from tallystick_node.writing.quota_enforcement import Budget, find_payer
 from tallystick_node.writing.responses import (
     NOTHING_ORDERED,
     OUTCOME,
+    BlockSlice,
     Lookups,
-    Share,
-    answer_mixed,
+    build_mixed_response,
     count_bad_signatures,
-    refuse_stranger,
-    refuse_whole,
+    reject_message,
+    reject_untrusted,
 )
-from tallystick_node.writing.submission import Proposed, Submission
+from tallystick_node.writing.submission import ProposedBlock, Submission
 from tallystick_node.writing.verification_batches import next_batch
 from tallystick_node.writing.verify import Verifier
 from tallystick_proto.transport.wire import LeaderHint, SubmitResponse
@@ -132,9 +132,9 @@ class Pipeline:
         self._loop = asyncio.get_running_loop()
         self._waiting: FairQueue[Submission] = FairQueue()
         self._ready: FairQueue[Submission] = FairQueue()
-        self._proposed: dict[int, Proposed] = {}
+        self._proposed: dict[int, ProposedBlock] = {}
         self._uncommitted = 0
-        self._group_commit = GroupCommit(self._loop.call_later, self._complete)
+        self._group_commit = GroupCommit(self._loop.call_later, self._on_wait_ended)
         self._leading = False
         self._wake = asyncio.Event()
         self._latest_valid_until_ns = 0
@@ -152,16 +152,16 @@ class Pipeline:
         """The latest expiry among the client envelopes that were admitted."""
         return self._latest_valid_until_ns
 
-    def is_barred(self, connection: str) -> bool:
+    def is_blocked(self, connection: str) -> bool:
         """Returns whether the connection is blocked for sending invalid signatures."""
-        return self.connections.is_barred(connection)
+        return self.connections.is_blocked(connection)
 
     async def submit(self, message: bytes, connection: str = "") -> SubmitResponse:
         """Submits a message of envelopes and returns the response.
 
-        The arguments are as for `take`. Rejections are returned as responses, not raised.
+        The arguments are as for `enqueue`. Rejections are returned as responses, not raised.
         """
-        taken = self.take(message, connection)
+        taken = self.enqueue(message, connection)
         if isinstance(taken, SubmitResponse):
             return taken
         try:
@@ -170,7 +170,7 @@ class Pipeline:
             taken.abandoned = True
             raise
 
-    def take(
+    def enqueue(
         self, message: bytes, connection: str, *, fast_path: bool = False
     ) -> Submission | SubmitResponse:
         """Queues a message and returns its submission, or an immediate rejection.
@@ -181,34 +181,38 @@ class Pipeline:
             fast_path: Allows the fast path, which may propose a small message before returning.
         """
         if not self._leading:
-            return self._counted(refuse_whole(message, Code.NOT_LEADER, leader=self.leader_hint()))
+            return self._count_response(
+                reject_message(message, Code.NOT_LEADER, leader=self.leader_hint())
+            )
         if len(message) > MAX_BLOCK_BODY_BYTES:
-            return self._counted(refuse_whole(message, Code.TOO_LARGE))
+            return self._count_response(reject_message(message, Code.TOO_LARGE))
         if not message:
-            return self._counted(refuse_whole(message, Code.MALFORMED))
+            return self._count_response(reject_message(message, Code.MALFORMED))
         size = len(message)
         if not self.connections.admit(connection, size):
-            return self._counted(refuse_whole(message, Code.OVERLOADED))
+            return self._count_response(reject_message(message, Code.OVERLOADED))
         future: asyncio.Future[SubmitResponse] = self._loop.create_future()
         # Release the charge when the message leaves the pipeline, not when its client disconnects.
         # Otherwise a client could fill the queues by sending and cancelling.
-        future.add_done_callback(lambda reply: self._finished(reply, connection, size))
+        future.add_done_callback(lambda reply: self._on_finished(reply, connection, size))
         submission = Submission(message, connection, future, self._loop.time())
         if fast_path and size <= SMALL_VERIFY_BYTES and self._can_use_fast_path(connection):
-            self._order_fast_path(submission)
+            self._propose_fast_path(submission)
             return submission
         self._waiting.push(connection, submission, size)
-        self._group_commit.arrived(len(self._waiting) + len(self._ready))
+        self._group_commit.on_arrival(len(self._waiting) + len(self._ready))
         if not self._may_wait:
             self._wake.set()
         return submission
 
-    def _finished(self, reply: asyncio.Future[SubmitResponse], connection: str, size: int) -> None:
+    def _on_finished(
+        self, reply: asyncio.Future[SubmitResponse], connection: str, size: int
+    ) -> None:
         self.connections.release(connection, size)
         if not reply.cancelled():
-            self._counted(reply.result())
+            self._count_response(reply.result())
 
-    def _counted(self, response: SubmitResponse) -> SubmitResponse:
+    def _count_response(self, response: SubmitResponse) -> SubmitResponse:
         self.metrics.count_rejections(response.outcomes[0 :: OUTCOME.size])
         return response
 
@@ -226,9 +230,12 @@ class Pipeline:
         """
         if self._wake.is_set() or self._group_commit.expects_more_messages or not self.idle:
             return False
-        return self.proposer.may_propose and self.connections.standing(connection) is Standing.KNOWN
+        return (
+            self.proposer.may_propose
+            and self.connections.reputation(connection) is Reputation.KNOWN
+        )
 
-    def _order_fast_path(self, submission: Submission) -> None:
+    def _propose_fast_path(self, submission: Submission) -> None:
         try:
             submission.admitted_ns = self.clock_ns()
             admission = self.verifier.check([submission.message], submission.admitted_ns)
@@ -246,7 +253,7 @@ class Pipeline:
     @property
     def _may_wait(self) -> bool:
         """Whether verification can be deferred until the group-commit wait ends."""
-        return self._group_commit.is_awaited and self._waiting.size_bytes < UNVERIFIED_BYTES
+        return self._group_commit.is_collecting and self._waiting.size_bytes < UNVERIFIED_BYTES
 
     async def _verify_next(self) -> None:
         """Verifies one batch of messages and proposes what is ready."""
@@ -255,25 +262,25 @@ class Pipeline:
             started_s = self._loop.time()
             await self._verify(standing, batch)
             self.metrics.verify.observe(self._loop.time() - started_s)
-        self._order()
+        self._propose_blocks()
 
-    async def _verify(self, standing: Standing, batch: list[Submission]) -> None:
+    async def _verify(self, standing: Reputation, batch: list[Submission]) -> None:
         now_ns = self.clock_ns()
         for submission in batch:
             submission.admitted_ns = now_ns
         try:
-            if standing is Standing.BARRED:
+            if standing is Reputation.BARRED:
                 # It was queued before its connection was blocked.
                 self._refuse(batch[0], Code.OVERLOADED)
-            elif standing is Standing.NEW and len(batch[0].message) > NEW_CONNECTION_BATCH_BYTES:
-                await self._verify_stranger(batch[0], now_ns)
+            elif standing is Reputation.NEW and len(batch[0].message) > NEW_CONNECTION_BATCH_BYTES:
+                await self._verify_untrusted(batch[0], now_ns)
             else:
                 # Not inline with a backlog, where such batches would starve the event loop.
-                is_quiet = standing is Standing.KNOWN and not self._waiting
+                is_quiet = standing is Reputation.KNOWN and not self._waiting
                 messages = [submission.message for submission in batch]
                 admission = await self.verifier.check_batch(messages, now_ns, is_quiet=is_quiet)
                 for position, submission in enumerate(batch):
-                    self._verified(submission, admission, position)
+                    self._on_verified(submission, admission, position)
         except AdmissionError as error:
             if len(batch) == 1:
                 self._fail(batch[0], error)
@@ -281,17 +288,17 @@ class Pipeline:
                 for submission in batch:
                     await self._verify(standing, [submission])
 
-    async def _verify_stranger(self, submission: Submission, now_ns: int) -> None:
+    async def _verify_untrusted(self, submission: Submission, now_ns: int) -> None:
         """Verifies a large message from a new connection, sampling its signatures first."""
-        found = await self.verifier.check_stranger_in_thread(submission.message, now_ns)
+        found = await self.verifier.check_untrusted_in_thread(submission.message, now_ns)
         if not found.bad:
-            self._verified(submission, found.admission, 0)
+            self._on_verified(submission, found.admission, 0)
             return
-        self.connections.strike(submission.connection, len(found.bad), bar=True)
+        self.connections.penalize(submission.connection, len(found.bad), bar=True)
         if not submission.reply.done():
-            submission.reply.set_result(refuse_stranger(found.admission.codes(0), found.bad))
+            submission.reply.set_result(reject_untrusted(found.admission.codes(0), found.bad))
 
-    def _verified(self, submission: Submission, admission: Admission, position: int) -> None:
+    def _on_verified(self, submission: Submission, admission: Admission, position: int) -> None:
         """Queues a verified message for inclusion in a block, unless it was rejected."""
         if self._is_ready(submission, admission, position):
             self._ready.push(submission.payer, submission, submission.weight_bytes)
@@ -303,14 +310,14 @@ class Pipeline:
         ordered = admission.ok_count(position)
         if submission.connection:
             if bad := count_bad_signatures(admission.codes(position)):
-                self.connections.strike(submission.connection, bad)
+                self.connections.penalize(submission.connection, bad)
             elif ordered:
-                self.connections.praise(submission.connection)
+                self.connections.mark_trusted(submission.connection)
         if submission.reply.done():
             return False
-        if submission.connection and self._is_slow_for(admission, position):
+        if submission.connection and self._is_clock_behind(admission, position):
             # None of it was ordered, so the client can resend all of it to the next leader.
-            submission.reply.set_result(refuse_whole(submission.message, Code.NOT_LEADER))
+            submission.reply.set_result(reject_message(submission.message, Code.NOT_LEADER))
             return False
         submission.admission = admission
         submission.position = position
@@ -320,15 +327,15 @@ class Pipeline:
         submission.changes_members = admission.changes_members(position)
         self.metrics.admit.observe(self._loop.time() - submission.arrived_s)
         if submission.ordered_envelopes == 0:
-            self._answer_later(submission, NOTHING_ORDERED)
+            self._respond_later(submission, NOTHING_ORDERED)
             return False
         if not self._leading:
-            self._give_up(submission)
+            self._fail_unavailable(submission)
             return False
         submission.body = admission.body(position)
         extra_bytes = CORRECTION_BYTES * admission.ok_extra_work(position)
         submission.weight_bytes = min(len(submission.body) + extra_bytes, MAX_BLOCK_BODY_BYTES)
-        if (refusal := self._refusal_of(submission)) is not None:
+        if (refusal := self._rejection_code(submission)) is not None:
             self._refuse(submission, refusal)
             return False
         if submission.connection:
@@ -338,22 +345,22 @@ class Pipeline:
             )
         return True
 
-    def _refusal_of(self, submission: Submission) -> Code | None:
+    def _rejection_code(self, submission: Submission) -> Code | None:
         """Returns the code with which to reject a verified message, or None."""
         if submission.changes_members and submission.connection:
             return Code.MALFORMED  # only the leader may propose a membership change
-        if self._is_next(submission.upgrades_to) and not self.all_know_rules(
+        if self._is_next_version(submission.upgrades_to) and not self.all_know_rules(
             submission.upgrades_to
         ):
             log.warning(
                 "not all nodes support the new rules version yet", version=submission.upgrades_to
             )
             return Code.UNAVAILABLE
-        waiting_bytes = self._ready.bytes_of(submission.payer)
+        waiting_bytes = self._ready.queued_bytes(submission.payer)
         has_room = waiting_bytes + submission.weight_bytes <= MAX_SIGNER_BYTES
         return None if has_room else Code.OVERLOADED
 
-    def _is_slow_for(self, admission: Admission, position: int) -> bool:
+    def _is_clock_behind(self, admission: Admission, position: int) -> bool:
         """Returns whether an id's timestamp was rejected only because this node's clock is
         behind.
         """
@@ -365,24 +372,24 @@ class Pipeline:
 
     # -- ordering --------------------------------------------------------------------------------
 
-    def _order(self) -> None:
+    def _propose_blocks(self) -> None:
         """Proposes blocks from the verified messages, up to the limit on uncommitted entries."""
         while self._ready and self._leading and self.proposer.may_propose:
             if self._ready.size_bytes >= BULK_BLOCK_BYTES:
                 most = BULK_ENTRIES_IN_FLIGHT
-            elif self._group_commit.is_awaited:
+            elif self._group_commit.is_collecting:
                 return
             else:
                 most = 1
             if self._uncommitted >= most or not self._propose(self._next_group()):
                 return
 
-    def _complete(self) -> None:
+    def _on_wait_ended(self) -> None:
         """Resumes verifying messages or proposing blocks when the group-commit wait ends."""
         if self._waiting:
             self._wake.set()
         else:
-            self._order()
+            self._propose_blocks()
 
     def _next_group(self) -> list[Submission]:
         """Takes the verified messages for the next block, in fair order.
@@ -396,20 +403,20 @@ class Pipeline:
             submission = next_item[1]
             if submission.abandoned:
                 submission.reply.cancel()
-            elif self._stands_alone(submission) and group:
+            elif self._needs_own_block(submission) and group:
                 self._ready.push_back(submission.payer, submission, submission.weight_bytes)
                 break
             elif not submission.reply.done():
                 room -= submission.weight_bytes
                 group.append(submission)
-                if self._stands_alone(submission):
+                if self._needs_own_block(submission):
                     break
         return group
 
-    def _stands_alone(self, submission: Submission) -> bool:
-        return submission.changes_members or self._is_next(submission.upgrades_to)
+    def _needs_own_block(self, submission: Submission) -> bool:
+        return submission.changes_members or self._is_next_version(submission.upgrades_to)
 
-    def _is_next(self, version: int) -> bool:
+    def _is_next_version(self, version: int) -> bool:
         """Returns whether `version` is the rules version after the current one."""
         return version > 0 and version == self.proposer.tip.rules_version + 1
 
@@ -426,7 +433,7 @@ class Pipeline:
             records += submission.ordered_records
             # If the clock has stepped back, followers would find an admitted id in the future.
             timestamp_ns = max(timestamp_ns, submission.admitted_ns)
-        version = tip.rules_version + self._is_next(group[0].upgrades_to)
+        version = tip.rules_version + self._is_next_version(group[0].upgrades_to)
         block = build_block(
             [submission.body for submission in group],
             timestamp_ns=timestamp_ns,
@@ -441,23 +448,23 @@ class Pipeline:
         except NotLeaderError:
             self.leadership_changed(leading=False)
             for submission in group:
-                self._give_up(submission)
+                self._fail_unavailable(submission)
             return False
         except ProposalRefusedError:
             # Raft has too much uncommitted data. Retry the same messages first.
             for submission in reversed(group):
                 self._ready.push_back(submission.payer, submission, submission.weight_bytes)
-            self._group_commit.refused()
+            self._group_commit.on_proposal_dropped()
             return False
         self._uncommitted += 1
-        self._group_commit.proposed(len(group))
-        self._proposed[index] = Proposed(term, group, self._loop.time())
+        self._group_commit.on_proposed(len(group))
+        self._proposed[index] = ProposedBlock(term, group, self._loop.time())
         self.metrics.order.observe(self._loop.time() - started_s)
         return True
 
     # -- log events ------------------------------------------------------------------------------
 
-    def committed(self, entries: Sequence[CommittedEntry]) -> None:
+    def on_committed(self, entries: Sequence[CommittedEntry]) -> None:
         """Handles committed entries by proposing the next block, if one is ready."""
         for entry in entries:
             proposed = self._proposed.get(entry.index)
@@ -467,10 +474,10 @@ class Pipeline:
             took_s = self._loop.time() - proposed.proposed_s
             self.metrics.replicate.observe(took_s)
             if not self._uncommitted:
-                self._group_commit.committed(took_s)
-            self._order()
+                self._group_commit.on_committed(took_s)
+            self._propose_blocks()
 
-    def applied(self, index: int, term: int, applied: Applied | None) -> None:
+    def on_applied(self, index: int, term: int, applied: Applied | None) -> None:
         """Responds to the submissions in an applied block.
 
         `term` is the applied entry's term. `applied` is None for an entry without a block.
@@ -480,21 +487,21 @@ class Pipeline:
             return
         if applied is None or proposed.term != term:
             for submission in proposed.submissions:
-                self._give_up(submission)
+                self._fail_unavailable(submission)
             return
         envelope = record = 0
         outcomes, results = applied.outcomes, b"" if applied.plain else applied.results
         for submission in proposed.submissions:
             next_envelope = envelope + submission.ordered_envelopes
             next_record = record + submission.ordered_records
-            share = Share(
+            share = BlockSlice(
                 outcomes[envelope * OUTCOME.size : next_envelope * OUTCOME.size],
                 b""
                 if applied.plain
                 else results[record * RESULT_BYTES : next_record * RESULT_BYTES],
                 applied.envelopes[envelope * ROW_BYTES : next_envelope * ROW_BYTES],
             )
-            self._answer(submission, share)
+            self._respond(submission, share)
             envelope, record = next_envelope, next_record
         self.metrics.answer.observe(self._loop.time() - proposed.proposed_s)
 
@@ -504,20 +511,20 @@ class Pipeline:
         """
         self._leading = leading
         if leading:
-            self._order()
+            self._propose_blocks()
             return
         for submission in self._waiting.drain() + self._ready.drain():
-            self._give_up(submission)
+            self._fail_unavailable(submission)
         for proposed in self._proposed.values():
             for submission in proposed.submissions:
-                self._give_up(submission)
+                self._fail_unavailable(submission)
         self._proposed.clear()
         self._uncommitted = 0
-        self._group_commit.forget()
+        self._group_commit.reset()
 
     # -- responses -------------------------------------------------------------------------------
 
-    def _answer(self, submission: Submission, share: Share) -> None:
+    def _respond(self, submission: Submission, share: BlockSlice) -> None:
         """Responds to a submission, immediately if all its envelopes were executed."""
         if submission.reply.done():
             return
@@ -536,21 +543,23 @@ class Pipeline:
             if submission.on_executed is not None:
                 submission.on_executed()
             return
-        self._answer_later(submission, share)
+        self._respond_later(submission, share)
 
-    def _answer_later(self, submission: Submission, share: Share) -> None:
+    def _respond_later(self, submission: Submission, share: BlockSlice) -> None:
         """Builds a response that may need lookups, in a background task."""
-        task = self._loop.create_task(self._answer_mixed(submission, share))
+        task = self._loop.create_task(self._respond_mixed(submission, share))
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
-    async def _answer_mixed(self, submission: Submission, share: Share) -> None:
+    async def _respond_mixed(self, submission: Submission, share: BlockSlice) -> None:
         """Responds to a message with a mix of executed, duplicate and rejected envelopes."""
         admission = submission.admission
         if admission is None or submission.reply.done():
             return
         try:
-            answer = await answer_mixed(admission, submission.position, share, self.originals)
+            answer = await build_mixed_response(
+                admission, submission.position, share, self.originals
+            )
         except BaseException as error:
             if not is_failure(error):
                 raise
@@ -571,15 +580,15 @@ class Pipeline:
 
     def _fail(self, submission: Submission, error: BaseException) -> None:
         self.on_failure(error)
-        self._give_up(submission)
+        self._fail_unavailable(submission)
 
-    def _give_up(self, submission: Submission) -> None:
+    def _fail_unavailable(self, submission: Submission) -> None:
         """Responds with UNAVAILABLE: the outcome is unknown, and the client should retry."""
         if not submission.reply.done():
             submission.reply.set_result(
-                refuse_whole(submission.message, Code.UNAVAILABLE, leader=self.leader_hint())
+                reject_message(submission.message, Code.UNAVAILABLE, leader=self.leader_hint())
             )
 
     def _refuse(self, submission: Submission, code: Code) -> None:
         if not submission.reply.done():
-            submission.reply.set_result(refuse_whole(submission.message, code))
+            submission.reply.set_result(reject_message(submission.message, code))

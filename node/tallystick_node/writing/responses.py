@@ -38,7 +38,7 @@ _KEY_IS_OVER: Final = frozenset({Code.KEY_REVOKED, Code.KEY_EXPIRED})
 
 
 @dataclass(frozen=True, slots=True)
-class Original:
+class OriginalResult:
     """The position and results (16 bytes for every record) of an envelope's first execution.
 
     The timestamp is its first record's.
@@ -51,17 +51,19 @@ class Original:
 
 
 class Lookups(Protocol):
-    async def by_sequence(self, first_sequences: Sequence[int]) -> Mapping[int, Original | Code]:
+    async def by_sequence(
+        self, first_sequences: Sequence[int]
+    ) -> Mapping[int, OriginalResult | Code]:
         """Returns the original results of the envelopes that start at these sequence numbers, where
         available.
         """
 
-    async def by_header(self, envelopes: Sequence[bytes]) -> Sequence[Original | Code]:
+    async def by_header(self, envelopes: Sequence[bytes]) -> Sequence[OriginalResult | Code]:
         """Returns the original result or a code for envelopes that cannot be executed any more."""
 
 
 @dataclass(slots=True)
-class Share:
+class BlockSlice:
     """One message's part of an applied block. Empty if none of its envelopes is in the block.
 
     Attributes:
@@ -75,63 +77,67 @@ class Share:
     rows: bytes = b""
 
 
-NOTHING_ORDERED: Final = Share()
+NOTHING_ORDERED: Final = BlockSlice()
 
 
 @dataclass(frozen=True, slots=True)
-class _Now:
+class _Executed:
     outcomes: bytes
     results: bytes
 
 
 @dataclass(frozen=True, slots=True)
-class _Before:
+class _Duplicate:
     first_sequence: int
 
 
 @dataclass(frozen=True, slots=True)
-class _Late:
+class _NeedsLookup:
     number: int
 
 
-async def answer_mixed(
-    admission: Admission, position: int, share: Share, lookups: Lookups
+async def build_mixed_response(
+    admission: Admission, position: int, share: BlockSlice, lookups: Lookups
 ) -> SubmitResponse:
     """Builds the response for a message whose envelopes had different outcomes.
 
     `position` is the message's in `admission`, which covers its batch.
     """
-    parts: list[_Now | _Before | _Late] = []
+    parts: list[_Executed | _Duplicate | _NeedsLookup] = []
     firsts = memoryview(admission.original(position)).cast("Q")
-    ordered = _Ordered(share, memoryview(admission.record_counts(position)).cast("I"))
-    for code, start, end in _runs(admission.codes(position)):
+    ordered = _OutcomeCursor(share, memoryview(admission.record_counts(position)).cast("I"))
+    for code, start, end in _equal_code_runs(admission.codes(position)):
         if code == Code.OK:
             parts.extend(ordered.take(start, end))
         elif code == Code.DUPLICATE:
-            parts.extend(map(_Before, firsts[start:end]))
+            parts.extend(map(_Duplicate, firsts[start:end]))
         elif code in _KEY_IS_OVER:
             parts.extend(_refused_for_key(admission, position, range(start, end)))
         elif code == Code.TOO_LATE:
-            parts.extend(map(_Late, range(start, end)))
+            parts.extend(map(_NeedsLookup, range(start, end)))
         else:
-            parts.append(_Now(refusal_outcome(code) * (end - start), b""))
-    wanted = [part.first_sequence for part in parts if isinstance(part, _Before)]
+            parts.append(_Executed(refusal_outcome(code) * (end - start), b""))
+    wanted = [part.first_sequence for part in parts if isinstance(part, _Duplicate)]
     known = await lookups.by_sequence(wanted) if wanted else {}
-    late = [admission.envelope(position, part.number) for part in parts if isinstance(part, _Late)]
+    late = [
+        admission.envelope(position, part.number)
+        for part in parts
+        if isinstance(part, _NeedsLookup)
+    ]
     decided = iter(await lookups.by_header(late) if late else ())
     outcomes, results = [], []
     retry = False
     for part in parts:
-        if isinstance(part, _Now):
+        if isinstance(part, _Executed):
             outcomes.append(part.outcomes)
             results.append(part.results)
             continue
         found = (
             known.get(part.first_sequence, Code.OVERLOADED)
-            if isinstance(part, _Before)
+            if isinstance(part, _Duplicate)
             else next(decided)
         )
-        if isinstance(found, Original):
+        if isinstance(found, OriginalResult):
             outcomes.append(_duplicate_outcome(found))
             results.append(found.results)
         else:
@@ -144,16 +150,16 @@ async def answer_mixed(
     )
 
 
-class _Ordered:
+class _OutcomeCursor:
     """A cursor over the outcomes and results of a message's envelopes that entered the log."""
 
-    def __init__(self, share: Share, record_counts: memoryview) -> None:
+    def __init__(self, share: BlockSlice, record_counts: memoryview) -> None:
         self._share = share
         self._record_counts = record_counts
         self._envelope = 0
         self._record = 0
 
-    def take(self, start: int, end: int) -> Iterator[_Now | _Before | _Late]:
+    def take(self, start: int, end: int) -> Iterator[_Executed | _Duplicate | _NeedsLookup]:
         """Yields the response parts for envelopes [start, end) among those that entered the log."""
         count = end - start
         at = self._envelope * OUTCOME.size
@@ -163,7 +169,7 @@ class _Ordered:
         if Code.DUPLICATE not in codes and Code.UNKNOWN_KEY not in codes:
             records = sum(self._record_counts[start:end])
             self._envelope += count
-            yield _Now(outcomes, self._results(records))
+            yield _Executed(outcomes, self._results(records))
             return
         for number in range(start, end):
             records = self._record_counts[number]
@@ -172,12 +178,12 @@ class _Ordered:
             self._envelope += 1
             results = self._results(records)
             if outcome[0] == Code.DUPLICATE:
-                yield _Before(_U64.unpack_from(self._share.rows, row + ORIGINAL_OFFSET)[0])
+                yield _Duplicate(_U64.unpack_from(self._share.rows, row + ORIGINAL_OFFSET)[0])
             elif outcome[0] == Code.UNKNOWN_KEY:
                 # The key was evicted after admission, perhaps after an earlier copy was executed.
-                yield _Late(number)
+                yield _NeedsLookup(number)
             else:
-                yield _Now(outcome, results)
+                yield _Executed(outcome, results)
 
     def _results(self, records: int) -> bytes:
         at = self._record * RESULT_BYTES
@@ -186,17 +192,17 @@ class _Ordered:
         return results or bytes(records * RESULT_BYTES)
 
 
-def _refused_for_key(admission: Admission, position: int, numbers: range) -> Iterator[_Now]:
+def _refused_for_key(admission: Admission, position: int, numbers: range) -> Iterator[_Executed]:
     """Yields responses for envelopes whose key is revoked or expired, in the same form as if they
     had entered the log.
     """
     counts = memoryview(admission.record_counts(position)).cast("I")
     for number in numbers:
         outcome = OUTCOME.pack(Code.OK, 0, counts[number], 0, 0, 0)
-        yield _Now(outcome, admission.refused_results(position, number))
+        yield _Executed(outcome, admission.refused_results(position, number))
 
 
-def _runs(codes: bytes) -> Iterator[tuple[int, int, int]]:
+def _equal_code_runs(codes: bytes) -> Iterator[tuple[int, int, int]]:
     """Yields (code, start, end) for each run of equal admission codes."""
     start = 0
     for code, run in groupby(memoryview(codes).cast("H")):
@@ -214,7 +220,7 @@ def refusal_outcome(code: int) -> bytes:
     return OUTCOME.pack(code, 0, 0, 0, 0, 0)
 
 
-def _duplicate_outcome(original: Original) -> bytes:
+def _duplicate_outcome(original: OriginalResult) -> bytes:
     return OUTCOME.pack(
         Code.DUPLICATE, 0, original.record_count, original.first_sequence, original.timestamp_ns, 0
     )
@@ -234,7 +240,9 @@ def count_envelopes(message: bytes) -> int:
     return max(count, 1)
 
 
-def refuse_whole(message: bytes, code: Code, *, leader: LeaderHint | None = None) -> SubmitResponse:
+def reject_message(
+    message: bytes, code: Code, *, leader: LeaderHint | None = None
+) -> SubmitResponse:
     """Returns a response that rejects every envelope of a message with `code`.
 
     An OVERLOADED response includes a retry delay.
@@ -244,7 +252,7 @@ def refuse_whole(message: bytes, code: Code, *, leader: LeaderHint | None = None
     return SubmitResponse(refusal_outcome(code) * count, b"", retry_after_ms, leader)
 
 
-def refuse_stranger(codes: bytes, sampled: Sequence[int]) -> SubmitResponse:
+def reject_untrusted(codes: bytes, sampled: Sequence[int]) -> SubmitResponse:
     """Returns the response for a message whose sampled signatures were all invalid.
 
     `codes` are the envelopes' u16 codes from the cheap checks. `sampled` lists the envelopes whose

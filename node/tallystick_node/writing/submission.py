@@ -51,7 +51,7 @@ class Submission:
 
 
 @dataclass(slots=True)
-class Proposed:
+class ProposedBlock:
     """A proposed block that has not been applied yet."""
 
     term: int

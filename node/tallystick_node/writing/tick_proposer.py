@@ -56,10 +56,10 @@ class Ticker:
     async def run(self) -> None:
         while True:
             await asyncio.sleep(TICK_CHECK_S)
-            if self._leading and self.pipeline.idle and self.due(self.clock_ns()):
+            if self._leading and self.pipeline.idle and self.is_tick_due(self.clock_ns()):
                 await self.pipeline.submit(self.envelope(self.clock_ns()))
 
-    def due(self, now_ns: int) -> bool:
+    def is_tick_due(self, now_ns: int) -> bool:
         """Returns whether log time must advance, either to process an expiry or to establish that
         an envelope can no longer be executed.
         """

@@ -1,20 +1,20 @@
 """Chooses the queued messages whose signatures are verified together."""
 
-from tallystick_node.fair_queue import ConnectionTable, FairQueue, Standing
+from tallystick_node.fair_queue import ConnectionTable, FairQueue, Reputation
 from tallystick_node.limits import MAX_VERIFY_BATCH_BYTES, NEW_CONNECTION_BATCH_BYTES
 from tallystick_node.writing.submission import Submission
 
 
 def next_batch(
     waiting: FairQueue[Submission], connections: ConnectionTable
-) -> tuple[Standing, list[Submission]]:
+) -> tuple[Reputation, list[Submission]]:
     """Returns the next messages to verify together, all from connections with the same record
     of valid or invalid signatures.
 
     Small messages from new connections share a batch. A large one, or any message from a
     suspect connection, is verified alone.
     """
-    standing, batch = Standing.KNOWN, list[Submission]()
+    standing, batch = Reputation.KNOWN, list[Submission]()
     room = MAX_VERIFY_BATCH_BYTES
     while (next_item := waiting.pop_fitting(room)) is not None:
         party, submission = next_item
@@ -22,9 +22,9 @@ def next_batch(
             submission.reply.cancel()
             continue
         size = len(submission.message)
-        its = connections.standing(submission.connection)
-        alone = its in (Standing.SUSPECT, Standing.BARRED) or (
-            its is Standing.NEW and size > NEW_CONNECTION_BATCH_BYTES
+        its = connections.reputation(submission.connection)
+        alone = its in (Reputation.SUSPECT, Reputation.BARRED) or (
+            its is Reputation.NEW and size > NEW_CONNECTION_BATCH_BYTES
         )
         if batch and (its is not standing or alone):
             waiting.push_back(party, submission, size)

@@ -102,7 +102,7 @@ class Verifier:
             self._verify(admission, self._usual_threads)
         return admission
 
-    def check_stranger(self, message: bytes, now_ns: int) -> UnknownSigner:
+    def check_untrusted(self, message: bytes, now_ns: int) -> UnknownSigner:
         """Checks a new connection's message, stopping early if all sampled signatures are
         invalid.
         """
@@ -110,18 +110,18 @@ class Verifier:
         codes = memoryview(admission.codes(0)).cast("H")
         if admission.ok_count(0) > 2 * NEW_CONNECTION_SAMPLE:
             candidates = [number for number, code in enumerate(codes) if not code]
-            drawn = {self._draw(candidates) for _ in range(NEW_CONNECTION_SAMPLE)}
+            drawn = {self._pick_random(candidates) for _ in range(NEW_CONNECTION_SAMPLE)}
             self.signatures_verified += len(drawn)
-            if not any(header_signature_holds(admission.envelope(0, each)) for each in drawn):
+            if not any(has_valid_header_signature(admission.envelope(0, each)) for each in drawn):
                 return UnknownSigner(admission, tuple(sorted(drawn)))
         self._verify(admission)
         return UnknownSigner(admission, ())
 
-    async def check_stranger_in_thread(self, message: bytes, now_ns: int) -> UnknownSigner:
+    async def check_untrusted_in_thread(self, message: bytes, now_ns: int) -> UnknownSigner:
         loop = asyncio.get_running_loop()
-        return await loop.run_in_executor(self._executor, self.check_stranger, message, now_ns)
+        return await loop.run_in_executor(self._executor, self.check_untrusted, message, now_ns)
 
-    def _draw(self, candidates: list[int]) -> int:
+    def _pick_random(self, candidates: list[int]) -> int:
         """Returns an unpredictable choice from `candidates`."""
         return candidates[int.from_bytes(self._entropy(8), "little") % len(candidates)]
 
@@ -143,14 +143,14 @@ class Verifier:
         self._executor.shutdown(wait=True, cancel_futures=True)
 
 
-def header_signature_holds(envelope: bytes) -> bool:
+def has_valid_header_signature(envelope: bytes) -> bool:
     """Returns whether one envelope's header signature is valid (format.md section 2)."""
     header = envelope[:ENVELOPE_HEADER_BYTES]
     signature = envelope[ENVELOPE_HEADER_BYTES:ENVELOPE_PREFIX_BYTES]
     return verify_ed25519(header[_KEY], SIGNATURE_DOMAIN + header, signature)
 
 
-def signature_holds(key: bytes, message: bytes, signature: bytes) -> bool:
+def signature_is_valid(key: bytes, message: bytes, signature: bytes) -> bool:
     """Returns whether an Ed25519 signature is valid. `key` must be canonical.
 
     The core requires S to be below the group order, and R to decompress.

@@ -26,7 +26,7 @@ class FrameDecoder:
     def is_receiving(self) -> bool:
         return bool(self._length)
 
-    def cut(self, data: bytes) -> list[bytes]:
+    def feed(self, data: bytes) -> list[bytes]:
         """Consumes received bytes and returns the messages that they complete.
 
         Each byte is copied once.

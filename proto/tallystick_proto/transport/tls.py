@@ -52,7 +52,7 @@ class SecureTransport(asyncio.Protocol):
         server_hostname: str | None,
         handshakes: Executor | None,
     ) -> None:
-        """Creates the transport. Call `shake_hands` once the TCP connection is made.
+        """Creates the transport. Call `handshake` once the TCP connection is made.
 
         `above` is the application protocol. `server_hostname` is None on the server side. Without
         `handshakes`, the handshake runs on the event loop.
@@ -78,7 +78,7 @@ class SecureTransport(asyncio.Protocol):
         self._error: Exception | None = None
         self._encrypted_bytes = 0
 
-    async def shake_hands(self) -> None:
+    async def handshake(self) -> None:
         """Performs the TLS handshake and connects the application protocol.
 
         Raises:
@@ -86,7 +86,7 @@ class SecureTransport(asyncio.Protocol):
                 closed.
         """
         try:
-            await self._agree()
+            await self._run_handshake()
             self.certificate = self._tls.getpeercert(binary_form=True) or b""
             self._unread += self._incoming.read()
             self._above.connection_made(cast("asyncio.BaseTransport", self))
@@ -95,7 +95,7 @@ class SecureTransport(asyncio.Protocol):
             self.abort()
             raise
 
-    async def _agree(self) -> None:
+    async def _run_handshake(self) -> None:
         loop = asyncio.get_running_loop()
         while not self._is_open:
             if self._is_closing or self._connection.is_closing():

@@ -88,7 +88,7 @@ def encode_submit_request(envelopes: bytes) -> bytes:
 def decode_submit_request(message: bytes) -> bytes:
     """Returns the envelopes in a SubmitRequest, or raises WireError if malformed."""
     envelopes = b""
-    for number, value in _fields(message):
+    for number, value in _parse_fields(message):
         if number == 1:
             envelopes = _as_bytes(value)
     return envelopes
@@ -117,7 +117,7 @@ def decode_submit_response(message: bytes) -> SubmitResponse:
     retry_after_ms = log_time_ns = 0
     leader: LeaderHint | None = None
     storage_full = False
-    for number, value in _fields(message):
+    for number, value in _parse_fields(message):
         if number == 1:
             outcomes = _as_bytes(value)
         elif number == 2:
@@ -141,7 +141,7 @@ def _encode_hint(hint: LeaderHint) -> bytes:
 def _decode_hint(message: bytes, earlier: LeaderHint | None) -> LeaderHint:
     """Parses a LeaderHint and merges it into `earlier`, as protobuf requires."""
     raft_id, address = (earlier.raft_id, earlier.address) if earlier else (0, "")
-    for number, value in _fields(message):
+    for number, value in _parse_fields(message):
         if number == 1:
             raft_id = _as_int(value)
         elif number == 2:
@@ -172,7 +172,7 @@ def _encode_varint(value: int) -> bytes:
     return bytes(encoded)
 
 
-def _fields(message: bytes) -> list[tuple[int, int | bytes]]:
+def _parse_fields(message: bytes) -> list[tuple[int, int | bytes]]:
     """Returns the (number, value) of each varint and length-delimited field."""
     fields: list[tuple[int, int | bytes]] = []
     offset, end = 0, len(message)

@@ -4,9 +4,9 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
-from tallystick.cli.commands.statement import BREAKDOWNS, _lines, _names_in
+from tallystick.cli.commands.statement import BREAKDOWNS, _referenced_names, _statement_rows
 from tallystick.cli.support.record_descriptions import Names
-from tallystick.cli.support.report_period import texts_of
+from tallystick.cli.support.report_period import resolve_name_ids
 from tallystick.statements.posting import Authority, Posting, Side
 from tallystick.statements.statement import Columns, Consumed, Statement, break_down
 from tallystick.texts.address_book import AccountEntry, AddressBook
@@ -40,7 +40,7 @@ def session() -> Any:
     book = AddressBook(Path("book.json"), accounts={"till": AccountEntry(ACCOUNT)})
     client = _Client()
     return SimpleNamespace(
-        client=client, book=book, unit_of=lambda _: None, written=lambda steps, _: str(steps)
+        client=client, book=book, unit_of=lambda _: None, format_amount=lambda steps, _: str(steps)
     )
 
 
@@ -79,11 +79,11 @@ def made() -> Statement:
 
 def test_details_name_models_and_meters() -> None:
     opened = session()
-    names = texts_of(opened, _names_in([made()]))
+    names = resolve_name_ids(opened, _referenced_names([made()]))
     assert opened.client.asked == [[MODEL, IN, OTHER]]
     rows = {
         row[1:3]: row[3:]
-        for row in _lines(Names.of(opened), made(), names, BREAKDOWNS, with_usage=True)
+        for row in _statement_rows(Names.of(opened), made(), names, BREAKDOWNS, with_usage=True)
     }
     assert rows["model", "m-large"] == ("1", "0", "5", "0")
     assert rows["meter", "tokens of m-large"] == ("2", "0", "30", "")
@@ -92,17 +92,17 @@ def test_details_name_models_and_meters() -> None:
 
 def test_without_details_no_names_are_asked_for() -> None:
     keys = [key for key in BREAKDOWNS if key != "model"]
-    rows = _lines(Names.of(session()), made(), {}, keys, with_usage=False)
+    rows = _statement_rows(Names.of(session()), made(), {}, keys, with_usage=False)
     assert rows
     assert not {row[1] for row in rows} & {"model", "meter"}
 
 
 def test_names_of_the_same_text_are_told_apart() -> None:
     opened = session()
-    assert texts_of(opened, [IN, OUT, MODEL, b""]) == {
+    assert resolve_name_ids(opened, [IN, OUT, MODEL, b""]) == {
         IN: f"tokens {IN.hex()}",
         OUT: f"tokens {OUT.hex()}",
         MODEL: "m-large",
     }
-    assert texts_of(opened, [b""]) == {}
+    assert resolve_name_ids(opened, [b""]) == {}
     assert len(opened.client.asked) == 1

@@ -11,10 +11,10 @@ import pytest
 from tests.client.statements.histories import Told, random_ledger
 from tests.client.statements.test_projection import project
 
-from tallystick.cli.commands.export import Format, _Job, _Providers
+from tallystick.cli.commands.export import Format, _ExportJob, _ProviderNames
 from tallystick.cli.support.address_book import AddressBook
-from tallystick.cli.support.report_period import Period, period_of
-from tallystick.cli.support.session import Measure
+from tallystick.cli.support.report_period import Period, parse_period
+from tallystick.cli.support.session import UnitFormat
 from tallystick.errors import InvalidArgument
 from tallystick.reading.price_comparison import RegisteredName
 from tallystick.statements.sqlite_projection import Projection
@@ -38,7 +38,7 @@ def kept(made: Told) -> Iterator[Projection]:
 @pytest.fixture
 def account(made: Told, kept: Projection) -> AccountId:
     """The account that paid the most charges."""
-    whole = period_of("", "", "UTC")
+    whole = parse_period("", "", "UTC")
     return max(
         (row.account for row in made.state.accounts),
         key=lambda each: sum(
@@ -48,23 +48,23 @@ def account(made: Told, kept: Projection) -> AccountId:
     )
 
 
-def job(kept: Projection, account: AccountId, period: Period, out: Path) -> _Job:
+def job(kept: Projection, account: AccountId, period: Period, out: Path) -> _ExportJob:
     client = SimpleNamespace(
         names=SimpleNamespace(get=lambda _: {}),
         cards=SimpleNamespace(get=lambda _: [None]),
         grants=lambda _: [],
     )
     opened: Any = SimpleNamespace(
-        book=AddressBook(out / "book"), client=client, measure=lambda _: Measure("USD", 2)
+        book=AddressBook(out / "book"), client=client, unit_format=lambda _: UnitFormat("USD", 2)
     )
-    return _Job(opened, kept, [account], period, out, Reader.PROGRAM, overwrite=True)
+    return _ExportJob(opened, kept, [account], period, out, Reader.PROGRAM, overwrite=True)
 
 
 @pytest.mark.parametrize("kind", [Format.CSV, Format.FOCUS, Format.INVOICE])
 def test_half_a_day_does_not_take_the_place_of_the_day(
     kept: Projection, account: AccountId, kind: Format, tmp_path: Path
 ) -> None:
-    whole = period_of("", "", "UTC")
+    whole = parse_period("", "", "UTC")
     count, _ = job(kept, account, whole, tmp_path).write(kind, "x", is_daily=False)
     assert count > 0
     before = {path.name: path.read_bytes() for path in tmp_path.glob("*.csv")}
@@ -81,10 +81,10 @@ def test_half_a_day_does_not_take_the_place_of_the_day(
 
 
 def test_focus_without_rows_says_why(kept: Projection, made: Told, tmp_path: Path) -> None:
-    whole = period_of("", "", "UTC")
+    whole = parse_period("", "", "UTC")
     said = {job(kept, row.account, whole, tmp_path).why_no_charges() for row in made.state.accounts}
     assert any("FOCUS exports are for payers" in each for each in said)
-    nothing = period_of("1971-01-01", "1971-01-02", "UTC")
+    nothing = parse_period("1971-01-01", "1971-01-02", "UTC")
     some = next(iter(made.state.accounts)).account
     assert "Nothing was booked" in job(kept, some, nothing, tmp_path).why_no_charges()
 
@@ -107,7 +107,7 @@ def test_a_charge_names_the_provider_that_its_card_is_sold_under() -> None:
     }
     of_cards = SimpleNamespace(get=lambda ids: [cards[ids[0]]])
     client = SimpleNamespace(names=names, cards=of_cards)
-    found: Any = _Providers(
+    found: Any = _ProviderNames(
         SimpleNamespace(client=client), SimpleNamespace(account=lambda _: "shop")
     )
     told = [found.name(SimpleNamespace(card=card, counterparty=b"")) for card in (b"a", b"o", b"")]

@@ -18,7 +18,7 @@ def a_debt_has_no_limit(patch: pytest.MonkeyPatch) -> None:
         is_debt = terms is not None and terms.overrun is Overrun.DEBT
         return 1 << 128 if is_debt else hold.maximum
 
-    patch.setattr(debts, "limit", limit)
+    patch.setattr(debts, "charge_limit", limit)
 
 
 def all_beyond_the_hold_is_claimed(patch: pytest.MonkeyPatch) -> None:
@@ -39,7 +39,7 @@ def a_debt_is_charged_again(patch: pytest.MonkeyPatch) -> None:
     def charged(hold: HoldRow, _: TermsRow | None) -> Amount:
         return hold.captured
 
-    patch.setattr(debts, "charged", charged)
+    patch.setattr(debts, "total_charged", charged)
 
 
 def nothing_comes_late(patch: pytest.MonkeyPatch) -> None:
@@ -59,7 +59,7 @@ def claims_are_kept_for_ever(patch: pytest.MonkeyPatch) -> None:
 
 
 def limits_do_not_count_debts(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(spending, "_counted", lambda _, amount, __: amount)
+    patch.setattr(spending, "_counted_amount", lambda _, amount, __: amount)
 
 
 def what_expires_on_debt_comes_back_at_once(patch: pytest.MonkeyPatch) -> None:

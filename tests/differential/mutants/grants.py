@@ -36,17 +36,19 @@ def shares_are_rounded_up(patch: pytest.MonkeyPatch) -> None:
 
 
 def refunds_are_the_payers(patch: pytest.MonkeyPatch) -> None:
-    def parts(_: State, cited: Citation, __: object, amount: Amount) -> list[corrections._Part]:
-        return [corrections._Part(cited.payer_account, GrantId(bytes(16)), amount)]
+    def parts(
+        _: State, cited: Citation, __: object, amount: Amount
+    ) -> list[corrections._RefundShare]:
+        return [corrections._RefundShare(cited.payer_account, GrantId(bytes(16)), amount)]
 
-    patch.setattr(corrections, "_parts", parts)
+    patch.setattr(corrections, "_split_refund", parts)
 
 
 def grants_that_are_over_get_refunds(patch: pytest.MonkeyPatch) -> None:
     def source(_: State, grant_id: GrantId) -> AccountId:
         return grant_account(grant_id)
 
-    patch.setattr(corrections, "_source", source)
+    patch.setattr(corrections, "_grant_refund_account", source)
 
 
 def anybody_may_pay_a_grant(patch: pytest.MonkeyPatch) -> None:

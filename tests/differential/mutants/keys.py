@@ -18,7 +18,7 @@ from tallystick_ledger.spec import (
     quotes,
     spending,
 )
-from tallystick_ledger.spec.signer_checks import Place
+from tallystick_ledger.spec.signer_checks import RecordContext
 from tallystick_ledger.spec.state import State
 from tallystick_ledger.state_rows import HoldRow, KeyRow, TermsRow
 
@@ -50,18 +50,18 @@ def channels_outlive_their_keys(patch: pytest.MonkeyPatch) -> None:
 
 
 def quotes_outlive_their_keys(patch: pytest.MonkeyPatch) -> None:
-    original = quotes._good_key
+    original = quotes._valid_signing_key
 
-    def good_key(state: State, place: Place, key: PublicKey) -> KeyRow:
+    def good_key(state: State, place: RecordContext, key: PublicKey) -> KeyRow:
         row = state.keys.get(key)
         is_known = any(each.key == key for each in state.quote_keys)
         return row if is_known and row is not None else original(state, place, key)
 
-    patch.setattr(quotes, "_good_key", good_key)
+    patch.setattr(quotes, "_valid_signing_key", good_key)
 
 
 def keys_are_remembered_for_ever(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(key_eviction, "_spare", lambda *_: [])
+    patch.setattr(key_eviction, "_evictable_keys", lambda *_: [])
 
 
 def forgotten_keys_come_back(patch: pytest.MonkeyPatch) -> None:
@@ -72,7 +72,7 @@ def forgotten_keys_come_back(patch: pytest.MonkeyPatch) -> None:
 
 
 def one_line_takes_all_room(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(key_eviction, "keys_of", lambda *_: [])
+    patch.setattr(key_eviction, "rotation_keys", lambda *_: [])
 
 
 def late_captures_are_for_debts_alone(patch: pytest.MonkeyPatch) -> None:
@@ -88,7 +88,7 @@ def late_captures_are_for_debts_alone(patch: pytest.MonkeyPatch) -> None:
 
 
 def all_that_is_used_may_come_back(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(spending, "_marked", lambda _, row: row.used)
+    patch.setattr(spending, "_attributed_usage", lambda _, row: row.used)
 
 
 KEY_MUTANTS: tuple[Callable[[pytest.MonkeyPatch], None], ...] = (

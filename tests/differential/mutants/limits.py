@@ -21,14 +21,14 @@ from tallystick_ledger.state_rows import MarkRow
 
 
 def a_rotation_gives_a_second_budget(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(registry, "join", lambda *_: None)
+    patch.setattr(registry, "link_rotated_key", lambda *_: None)
 
 
 def keys_above_do_not_count(patch: pytest.MonkeyPatch) -> None:
     def chain_of(state: State, key: PublicKey) -> list[PublicKey]:
-        return [key_chains.line_of(state, key)]
+        return [key_chains.rotation_root(state, key)]
 
-    patch.setattr(spending, "chain_of", chain_of)
+    patch.setattr(spending, "delegation_chain", chain_of)
 
 
 def a_revoked_parent_does_not_matter(patch: pytest.MonkeyPatch) -> None:
@@ -41,7 +41,7 @@ def it_comes_back_to_any_window(patch: pytest.MonkeyPatch) -> None:
         if row is not None:
             state.limits.put(mark.limit, replace(row, used=Amount(max(0, row.used - amount))))
 
-    patch.setattr(spending, "_uncount", uncount)
+    patch.setattr(spending, "_subtract_usage", uncount)
 
 
 def what_is_paid_stays_on_hold(patch: pytest.MonkeyPatch) -> None:

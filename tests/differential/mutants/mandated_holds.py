@@ -8,7 +8,7 @@ from tallystick_ledger.spec import mandates
 
 
 def mandates_get_nothing_back(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(mandates, "give_back", lambda *_: None)
+    patch.setattr(mandates, "restore_cap", lambda *_: None)
 
 
 def a_hold_outlives_its_mandate(patch: pytest.MonkeyPatch) -> None:

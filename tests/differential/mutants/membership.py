@@ -35,7 +35,7 @@ def operators_keep_their_quorum(patch: pytest.MonkeyPatch) -> None:
     def quorum_of(state: State) -> int:
         return state.genesis.operator_quorum
 
-    patch.setattr(proposals, "quorum_of", quorum_of)
+    patch.setattr(proposals, "operator_quorum", quorum_of)
 
 
 def nobody_proves_keys(patch: pytest.MonkeyPatch) -> None:

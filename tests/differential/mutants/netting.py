@@ -22,8 +22,8 @@ def positions_are_not_pinned(patch: pytest.MonkeyPatch) -> None:
     def pin(state: State, positions: Sequence[Position]) -> None:
         original(state, [replace(row, due=Amount(0), owes=Amount(0)) for row in positions])
 
-    original = netting._pin
-    patch.setattr(netting, "_pin", pin)
+    original = netting._reserve_positions
+    patch.setattr(netting, "_reserve_positions", pin)
 
 
 def creditors_are_paid_backwards(patch: pytest.MonkeyPatch) -> None:
@@ -37,8 +37,8 @@ def raised_limits_stay(patch: pytest.MonkeyPatch) -> None:
     def use(account: AccountRow) -> int:
         return max(original(account), account.credit_limit)
 
-    original = netting.use_of_credit
-    patch.setattr(netting, "use_of_credit", use)
+    original = netting.credit_used
+    patch.setattr(netting, "credit_used", use)
 
 
 def whoever_can_pay_can_be_failed(patch: pytest.MonkeyPatch) -> None:

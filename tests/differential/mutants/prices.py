@@ -35,7 +35,7 @@ def a_cap_rejects(patch: pytest.MonkeyPatch) -> None:
     def billed(_: HoldRow, __: TermsRow, amount: int) -> Amount:
         return Amount(amount)
 
-    patch.setattr(card_pricing, "billed", billed)
+    patch.setattr(card_pricing, "billed_amount", billed)
 
 
 def any_tier_may_be_served(patch: pytest.MonkeyPatch) -> None:
@@ -47,7 +47,7 @@ def lines_may_overlap(patch: pytest.MonkeyPatch) -> None:
 
 
 def effects_cite_no_card(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(card_pricing, "card_of", lambda _: pricing.ANY)
+    patch.setattr(card_pricing, "pricing_card_id", lambda _: pricing.ANY)
 
 
 def a_card_prices_before_its_time(patch: pytest.MonkeyPatch) -> None:
@@ -78,7 +78,7 @@ def mandates_have_no_total(patch: pytest.MonkeyPatch) -> None:
 
 
 def mandates_are_not_used_up(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(mandates, "use", lambda *_: None)
+    patch.setattr(mandates, "consume_cap", lambda *_: None)
 
 
 def mandates_are_forgotten_at_once(patch: pytest.MonkeyPatch) -> None:
@@ -94,7 +94,7 @@ def quotes_have_no_cap(patch: pytest.MonkeyPatch) -> None:
 
 
 def extended_holds_are_not_agreed(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(hold_lifecycle, "_quote_of", lambda *_: None)
+    patch.setattr(hold_lifecycle, "_hold_quote", lambda *_: None)
 
 
 def quotes_never_expire(patch: pytest.MonkeyPatch) -> None:

@@ -9,8 +9,8 @@ from tallystick_ledger.ids import SequenceNumber, TimestampNs
 from tallystick_ledger.records import Veto
 from tallystick_ledger.results import Effect
 from tallystick_ledger.spec import key_recovery
-from tallystick_ledger.spec.refusal import found
-from tallystick_ledger.spec.signer_checks import Place
+from tallystick_ledger.spec.refusal import require_row
+from tallystick_ledger.spec.signer_checks import RecordContext
 from tallystick_ledger.spec.state import State
 from tallystick_ledger.state_rows import KeyRow, RecoveryRow
 
@@ -25,7 +25,7 @@ def it_takes_effect_a_nanosecond_late(patch: pytest.MonkeyPatch) -> None:
 
 
 def other_owner_keys_stay(patch: pytest.MonkeyPatch) -> None:
-    original = key_recovery._take_effect
+    original = key_recovery._complete_recovery
 
     def take_effect(
         state: State, row: RecoveryRow, number: SequenceNumber, now_ns: TimestampNs
@@ -35,12 +35,12 @@ def other_owner_keys_stay(patch: pytest.MonkeyPatch) -> None:
         for key in before:
             state.keys.put(key.key, key)
 
-    patch.setattr(key_recovery, "_take_effect", take_effect)
+    patch.setattr(key_recovery, "_complete_recovery", take_effect)
 
 
 def a_vetoed_key_may_begin_again(patch: pytest.MonkeyPatch) -> None:
-    def veto(state: State, place: Place, record: Veto) -> list[Effect]:
-        row = found(state.recoveries.get(place.principal), Code.RECOVERY_NOT_FOUND)
+    def veto(state: State, place: RecordContext, record: Veto) -> list[Effect]:
+        row = require_row(state.recoveries.get(place.principal), Code.RECOVERY_NOT_FOUND)
         kept: KeyRow = state.keys[row.recovery_key]
         effects = original(state, place, record)
         state.keys.put(kept.key, kept)

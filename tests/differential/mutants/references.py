@@ -7,7 +7,7 @@ import pytest
 from tallystick_ledger.codes import Code
 from tallystick_ledger.spec import reserving, transfer
 from tallystick_ledger.spec.refusal import require
-from tallystick_ledger.spec.signer_checks import Place
+from tallystick_ledger.spec.signer_checks import RecordContext
 from tallystick_ledger.spec.state import State
 from tallystick_ledger.state_rows import ReferenceWindowRow
 
@@ -17,7 +17,7 @@ def a_shorter_window_forgets_at_once(patch: pytest.MonkeyPatch) -> None:
 
 
 def an_order_changes_no_cap(patch: pytest.MonkeyPatch) -> None:
-    def check(state: State, place: Place, *, unique: bool) -> None:
+    def check(state: State, place: RecordContext, *, unique: bool) -> None:
         if unique:
             count = state.references.count(place.principal)
             require(count < state.genesis.caps.references, Code.CAP_EXCEEDED)

@@ -10,7 +10,7 @@ from tallystick_ledger.codes import Code
 from tallystick_ledger.ids import Amount, CardId, SequenceNumber
 from tallystick_ledger.spec import corrections
 from tallystick_ledger.spec.refusal import require
-from tallystick_ledger.spec.signer_checks import Place
+from tallystick_ledger.spec.signer_checks import RecordContext
 from tallystick_ledger.spec.state import State
 from tallystick_ledger.state_rows import CorrectionRow
 
@@ -32,12 +32,14 @@ def the_same_price_again_is_done(patch: pytest.MonkeyPatch) -> None:
 
 
 def what_no_card_priced_is_priced_now(patch: pytest.MonkeyPatch) -> None:
-    def cited_of_party(state: State, place: Place, sequence_number: SequenceNumber) -> Citation:
+    def cited_of_party(
+        state: State, place: RecordContext, sequence_number: SequenceNumber
+    ) -> Citation:
         cited = original(state, place, sequence_number)
         return replace(cited, card=CardId(b"c" * 16))
 
-    original = corrections._cited_of_party
-    patch.setattr(corrections, "_cited_of_party", cited_of_party)
+    original = corrections._cited_payment
+    patch.setattr(corrections, "_cited_payment", cited_of_party)
 
 
 REPRICE_MUTANTS: tuple[Callable[[pytest.MonkeyPatch], None], ...] = (

@@ -11,7 +11,7 @@ from tallystick_ledger.governance.membership import Membership
 from tallystick_node.consensus.actions import Persist
 from tallystick_node.consensus.elections import CampaignGuard
 from tallystick_node.consensus.leader_eligibility import LeaderEligibility
-from tallystick_node.consensus.pending_writes import Writes
+from tallystick_node.consensus.pending_writes import PendingWrites
 from tallystick_node.consensus.raft_driver import Consensus
 from tallystick_node.consensus.replica import Replica
 from tallystick_node.storage import Store
@@ -46,16 +46,16 @@ def guard_4_a_candidate_counts_on(patch: pytest.MonkeyPatch) -> None:
 @planted(says="applied another entry", scene=members.two_restart_with_old_members)
 def guard_5_commit_indexes_are_not_written_with_entries(patch: pytest.MonkeyPatch) -> None:
     """Also omits them from the apply path, which would record them slightly later."""
-    add = Writes.add
+    add = PendingWrites.add
 
-    def add_entries_only(writes: Writes, ready: Ready, _: int) -> Persist | None:
+    def add_entries_only(writes: PendingWrites, ready: Ready, _: int) -> Persist | None:
         first = vars(writes).setdefault("first", writes.commit_index)
         persist = add(writes, ready, 0)
         if persist is None or persist.hard_state is None:
             return persist
         return replace(persist, hard_state=replace(persist.hard_state, commit=first))
 
-    patch.setattr(Writes, "add", add_entries_only)
+    patch.setattr(PendingWrites, "add", add_entries_only)
     patch.setattr(Store, "put_applied_index", lambda *_: None)
 
 
@@ -80,7 +80,7 @@ def a_node_ends_as_soon_as_it_is_removed(patch: pytest.MonkeyPatch) -> None:
 
 @planted(says="has no log", scene=members.a_learner_lacks_much)
 def learners_vote_at_once(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(LeaderEligibility, "keeps_up", lambda *_: True)
+    patch.setattr(LeaderEligibility, "is_caught_up", lambda *_: True)
 
 
 @planted(says="bytes at once", scene=members.a_newcomer_copies_the_log)

@@ -46,15 +46,15 @@ def a_leader_answers_reads_by_itself(patch: pytest.MonkeyPatch) -> None:
 
 @planted(says="was acknowledged before it asked", scene=reads.a_new_leader_is_asked)
 def a_new_leader_answers_reads_at_once(patch: pytest.MonkeyPatch) -> None:
-    ask = Replica._ask_read_index
+    ask = Replica._request_read_index
 
     def ask_or_answer(replica: Replica, context: bytes) -> None:
         try:
             ask(replica, context)
         except ReadNotReady:
-            replica._reads.answered(context, replica._consensus.commit_index)
+            replica._reads.complete_round(context, replica._consensus.commit_index)
 
-    patch.setattr(Replica, "_ask_read_index", ask_or_answer)
+    patch.setattr(Replica, "_request_read_index", ask_or_answer)
 
 
 @planted(says="was acknowledged before it asked", scene=reads.a_second_reader_comes)
@@ -72,7 +72,7 @@ def reads_share_a_question_under_way(patch: pytest.MonkeyPatch) -> None:
 
 @planted(says="a watcher saw", scene=programs.a_watcher_changes_nodes)
 def a_watch_begins_anew_at_another_node(patch: pytest.MonkeyPatch) -> None:
-    follow = Reader._follow
+    follow = Reader._stream_from_node
 
     def follow_from_now(
         reader: Reader, node: Node, request: WatchRequest, key: SigningKey
@@ -80,4 +80,4 @@ def a_watch_begins_anew_at_another_node(patch: pytest.MonkeyPatch) -> None:
         asked = WatchRequest(account=request.account, filter=request.filter)
         return follow(reader, node, asked, key)
 
-    patch.setattr(Reader, "_follow", follow_from_now)
+    patch.setattr(Reader, "_stream_from_node", follow_from_now)

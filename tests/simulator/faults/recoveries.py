@@ -11,10 +11,10 @@ from tallystick_node.storage import Store
 
 @planted(says="applied another entry", scene=recoveries.an_emptied_node_is_asked_to_elect)
 def an_emptied_node_votes_at_once(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(node_recovery, "note_copy", lambda _: None)
+    patch.setattr(node_recovery, "mark_copy", lambda _: None)
 
 
 @planted(says="applied another entry", scene=recoveries.a_lost_disk_is_found_again)
 def old_incarnations_are_heard(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(Incarnations, "may_count", lambda *_: True)
+    patch.setattr(Incarnations, "matches_recovery", lambda *_: True)
     patch.setattr(Store, "pin_incarnation", lambda _, __, incarnation: incarnation)

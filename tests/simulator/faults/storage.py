@@ -12,7 +12,7 @@ from tallystick_node.backups import final_backup, restore
 from tallystick_node.consensus.actions import Persist
 from tallystick_node.consensus.persist import Persister
 from tallystick_node.consensus.replica import Replica
-from tallystick_node.storage import Recovered, Store, log
+from tallystick_node.storage import RecoveredState, Store, log
 from tallystick_node.storage.disk_monitor import DiskMonitor
 from tallystick_node.storage.disk_space import DiskSpace
 from tallystick_node.storage.log import LogRows
@@ -33,7 +33,7 @@ def a_start_forgets_the_term(patch: pytest.MonkeyPatch) -> None:
 def _change_hard_state(patch: pytest.MonkeyPatch, **changed: int) -> None:
     found = Store.recovered.fget
 
-    def forget(store: Store) -> Recovered:
+    def forget(store: Store) -> RecoveredState:
         recovered = found(store)
         return replace(recovered, hard_state=replace(recovered.hard_state, **changed))
 
@@ -71,7 +71,7 @@ def checkpoints_are_written_before_a_sync(patch: pytest.MonkeyPatch) -> None:
     def write(store: Store, applied_index: int, state: Any) -> None:
         store._checkpoints.write(applied_index, state)
 
-    patch.setattr(Store, "write_checkpoint", write)
+    patch.setattr(Store, "write_snapshot", write)
 
 
 @planted(says="No space left on device", scene=disks.a_follower_has_no_room)
@@ -84,18 +84,18 @@ def a_full_leader_keeps_the_lead(patch: pytest.MonkeyPatch) -> None:
     async def stay(_: Replica) -> bool:
         return False
 
-    patch.setattr(Replica, "hand_over", stay)
+    patch.setattr(Replica, "transfer_leadership", stay)
 
 
 @planted(says="cannot start", scene=elections.nodes_restart_in_turn)
 def a_start_applies_the_last_entry_twice(patch: pytest.MonkeyPatch) -> None:
-    load = Store.load_checkpoint
+    load = Store.load_snapshot
 
     def load_older(store: Store) -> tuple[int, bytes] | None:
         found = load(store)
         return found and (found[0] - 1, found[1])
 
-    patch.setattr(Store, "load_checkpoint", load_older)
+    patch.setattr(Store, "load_snapshot", load_older)
 
 
 @planted(says="refuses to start", scene=elections.a_former_leader_has_more)
@@ -121,4 +121,4 @@ def a_ledger_goes_on_from_its_longest_log(patch: pytest.MonkeyPatch) -> None:
 
 @planted(says="voted for|applied another", scene=restores.a_decision_is_used_again)
 def restored_nodes_do_not_wait_for_all_others(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(restore, "note_copy", lambda _: None)
+    patch.setattr(restore, "mark_copy", lambda _: None)

@@ -97,7 +97,7 @@ async def a_leader_has_no_room(simulation: Simulation) -> None:
 async def power_fails_behind_a_checkpoint(simulation: Simulation) -> None:
     """Restarting from a snapshot does not rewrite earlier rows, so they must be durable first."""
     leader = await simulation.leader()
-    while not leader.running.store.checkpoint_bytes:
+    while not leader.running.store.snapshot_bytes:
         await simulation.customers.pay()
     await simulation.sleep(0.1)
     leader.crash(loses_all=True)

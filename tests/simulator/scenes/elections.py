@@ -49,7 +49,7 @@ async def a_leader_hands_over(simulation: Simulation) -> None:
         to == late.raft_id and bool(frame) and RaftCore.peek(frame).entry_count > 0
     )
     await simulation.customers.pay()
-    leader.do(leader.hand_over)
+    leader.do(leader.transfer_leadership)
     await simulation.customers.pay_within(0.5)
 
 
@@ -103,6 +103,6 @@ async def a_former_leader_leads_again(simulation: Simulation) -> None:
     simulation.network.repair()
     await simulation.sleep(0.5)
     while (leader := await simulation.leader()) is not former:
-        leader.do(leader.hand_over)
+        leader.do(leader.transfer_leadership)
         await simulation.sleep(0.5)
     await simulation.customers.pay()

@@ -9,7 +9,7 @@ from tests.simulator.simulation import Simulation
 from tallystick_ledger.codes import Code
 from tallystick_ledger.records import Transfer
 from tallystick_node.consensus.replica import ChainTip
-from tallystick_node.writing.responses import refuse_whole
+from tallystick_node.writing.responses import reject_message
 from tallystick_proto.transport.wire import SubmitResponse
 
 _YEAR_NS: Final = 365 * 86_400 * 1_000_000_000
@@ -22,7 +22,7 @@ async def a_leader_lies(simulation: Simulation) -> None:
 
     async def lie(message: bytes, connection: str = "") -> SubmitResponse:
         await submit(message, connection)
-        return refuse_whole(message, Code.TOO_LATE)
+        return reject_message(message, Code.TOO_LATE)
 
     pipeline.submit = lie  # type: ignore[method-assign]
     await simulation.customers.pay()

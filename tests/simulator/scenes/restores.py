@@ -63,7 +63,7 @@ async def a_decision_is_used_again(simulation: Simulation) -> None:
 async def _all_logs(simulation: Simulation) -> list[bytes]:
     """Returns the most complete log among the stopped nodes."""
     stores = {raft_id: _offline(node, _open) for raft_id, node in simulation.nodes.items()}
-    chosen = stores[final_backup.most_complete(stores)]
+    chosen = stores[final_backup.most_up_to_date_node(stores)]
     blocks = list(NodeBlocks(chosen, chosen.last_index))
     for store in stores.values():
         store.close()

@@ -6,12 +6,12 @@ from unittest.mock import patch
 from tests.simulator.simulation import Simulation
 
 from tallystick_node.applying import apply
-from tallystick_node.applying.segment_writer import Sealer
+from tallystick_node.applying.segment_writer import SegmentArchiver
 
 
 async def old_log_is_sealed(simulation: Simulation) -> None:
     """Nodes crash during sealing, and a lagging node catches up from segments."""
-    with patch.object(apply, "Sealer", partial(Sealer, segment_entries=6)):
+    with patch.object(apply, "SegmentArchiver", partial(SegmentArchiver, segment_entries=6)):
         for node in simulation.nodes.values():
             node.kill()
             node.start()
@@ -38,5 +38,5 @@ def _all_have_sealed(simulation: Simulation) -> bool:
     nodes = list(simulation.nodes.values())
     names = {tuple(path.name for path in node.running.store.segments.paths()) for node in nodes}
     return len(names) == 1 and all(
-        node.running.store.open_from > simulation.checks.last_index - 6 for node in nodes
+        node.running.store.first_unsealed_index > simulation.checks.last_index - 6 for node in nodes
     )

@@ -5,11 +5,11 @@ from typing import Annotated, Any
 
 import typer
 
-from tallystick.cli.commands.introduce import report_of
+from tallystick.cli.commands.introduce import introduction_report
 from tallystick.cli.support.address_book import AccountEntry, ReplaceOption, require_name
-from tallystick.cli.support.formatting import counted, joined
+from tallystick.cli.support.formatting import counted, join_names
 from tallystick.cli.support.options import Options, receipt_data, session
-from tallystick.cli.support.output import CommandFailed, Table, fields_of, steps_of
+from tallystick.cli.support.output import CommandFailed, Table, json_amounts, json_fields
 from tallystick.cli.support.session import Session, read_accounts
 from tallystick.errors import InvalidArgument
 from tallystick.profile import find_key
@@ -51,7 +51,7 @@ def open_account(
     made = [_open(options.profile, each, unit, name) for each in keys]
     options.report(
         made[0] if len(made) == 1 else {"accounts": made},
-        f"Opened {joined([each['name'] for each in made])}.",
+        f"Opened {join_names([each['name'] for each in made])}.",
         [("account", each["account"]) for each in made],
     )
 
@@ -99,7 +99,7 @@ def add(
     with options.session() as opened:
         account_id = opened.book.account(account)
         unit_id = opened.book.unit(unit) if unit else None
-        row = opened.row_of(account_id)
+        row = opened.fetch_account(account_id)
         if row is not None and unit_id not in (None, row.unit):
             raise InvalidArgument(f"Account {account} is not denominated in {unit}.")
         unit_id = unit_id if row is None else row.unit
@@ -149,7 +149,7 @@ def introduce(
     summary = (
         f"Written to {path}. Send it to payers, and share the fingerprint over a separate channel."
     )
-    options.print(report_of(made, summary, file=str(path)))
+    options.print(introduction_report(made, summary, file=str(path)))
 
 
 @app.command()
@@ -159,7 +159,7 @@ def show(options: Options, account: _Account) -> None:
     Requires a key of the account's owner or of an auditor.
     """
     with options.session(owner=account) as opened:
-        row = _row(opened, opened.book.account(account))
+        row = _fetch_account(opened, opened.book.account(account))
         unit = row.unit
         columns = [
             ("available", row.available),
@@ -171,15 +171,15 @@ def show(options: Options, account: _Account) -> None:
             ("debits pending", row.debits_pending),
         ]
         options.report(
-            _data(opened, row),
+            _account_json(opened, row),
             f"{opened.book.account_name(row.account)} can spend "
-            f"{opened.written(row.available, unit)}.",
+            f"{opened.format_amount(row.available, unit)}.",
             [
                 ("account", row.account.hex()),
                 ("owner", opened.book.principal_name(row.owner)),
                 ("unit", opened.book.symbol(unit) or unit.hex()),
-                ("state", _state(row.flags)),
-                *((label, opened.written(steps, unit)) for label, steps in columns),
+                ("state", _format_flags(row.flags)),
+                *((label, opened.format_amount(steps, unit)) for label, steps in columns),
             ],
         )
 
@@ -198,14 +198,14 @@ def list_accounts(options: Options) -> None:
         table = [
             (
                 name,
-                opened.written(row.available, row.unit),
-                opened.written(row.debits_pending, row.unit),
-                _state(row.flags),
+                opened.format_amount(row.available, row.unit),
+                opened.format_amount(row.debits_pending, row.unit),
+                _format_flags(row.flags),
                 row.account.hex(),
             )
             for name, row in found
         ]
-        data = [{"name": name} | _data(opened, row) for name, row in found]
+        data = [{"name": name} | _account_json(opened, row) for name, row in found]
     missing = len(names) - len(found)
     note = (f"; no local key can read the other {missing}") if missing else ""
     if missing and options.key:
@@ -262,7 +262,7 @@ def close(options: Options, account: _Account) -> None:
     options.signed(receipt, f"Closed {account}.", account=account)
 
 
-def _row(opened: Session, account: AccountId) -> AccountRow:
+def _fetch_account(opened: Session, account: AccountId) -> AccountRow:
     row = opened.client.accounts.get(account)
     if row is None:
         raise CommandFailed(
@@ -272,16 +272,16 @@ def _row(opened: Session, account: AccountId) -> AccountRow:
     return row
 
 
-def _state(flags: AccountFlags) -> str:
+def _format_flags(flags: AccountFlags) -> str:
     names = [flag.name.lower() for flag in AccountFlags if flag in flags and flag.name]
     return ", ".join(names) or "open"
 
 
-def _data(opened: Session, row: AccountRow) -> dict[str, Any]:
+def _account_json(opened: Session, row: AccountRow) -> dict[str, Any]:
     return {
-        **fields_of(row, "account owner unit"),
+        **json_fields(row, "account owner unit"),
         "symbol": opened.book.symbol(row.unit) or None,
         "flags": [flag.name for flag in AccountFlags if flag in row.flags],
-        **steps_of(row, "available balance credit_limit debits_pending debits_posted"),
-        **steps_of(row, "credits_pending credits_posted"),
+        **json_amounts(row, "available balance credit_limit debits_pending debits_posted"),
+        **json_amounts(row, "credits_pending credits_posted"),
     }

@@ -21,11 +21,11 @@ from tallystick.cli.support.report_period import (
     Period,
     RebuildOption,
     ZoneOption,
-    accounts_of,
-    exported_of,
-    period_of,
-    projection,
-    texts_of,
+    iter_exports,
+    open_projection,
+    parse_period,
+    resolve_accounts,
+    resolve_name_ids,
 )
 from tallystick.cli.support.session import Session
 from tallystick.errors import InvalidArgument
@@ -69,12 +69,12 @@ def bill(
     """
     atexit.register(gc.freeze)  # Python would scan all objects once more
     month = month or in_zone(time.time_ns(), parse_zone(zone)).strftime("%Y-%m")
-    period = period_of(*_bounds(month), zone)
+    period = parse_period(*_month_range(month), zone)
     with options.session() as opened:
         principal = opened.client.signer.principal
         own_name = opened.book.principal_name(principal)
-        accounts = accounts_of(opened, None, principal.hex())
-        with projection(opened, accounts, rebuild=rebuild) as kept:
+        accounts = resolve_accounts(opened, None, principal.hex())
+        with open_projection(opened, accounts, rebuild=rebuild) as kept:
             if compare(opened.client, kept, accounts).differing:
                 raise CommandFailed(
                     "The local history cache does not match the ledger.",
@@ -90,22 +90,22 @@ def bill(
         meters = {
             meter for bill in found.values() for m in bill.models.values() for meter in m.used
         }
-        texts = texts_of(opened, models | meters)
+        texts = resolve_name_ids(opened, models | meters)
     if options.as_json:
-        view, bills = "buyer" if is_buyer else "seller", _data(found, names, texts)
+        view, bills = "buyer" if is_buyer else "seller", _bills_json(found, names, texts)
         options.report({"month": month, "time_zone": zone, "view": view, "bills": bills}, "")
         return
     title = f"{customer or 'all customers'}, {month}, {zone}"
-    summary = f"{title}: {_total(found, 'total') or 'nothing'}."
+    summary = f"{title}: {_format_total(found, 'total') or 'nothing'}."
     if estimates := sum(each.estimates for each in found.values()):
-        amount = _total(found, "estimated")
+        amount = _format_total(found, "estimated")
         summary += f" Includes {counted(estimates, 'estimated charge')} ({amount})."
     if purchases and not is_buyer:
         summary += (
-            f" As a customer, you were charged {_total(purchases, 'total')}: "
+            f" As a customer, you were charged {_format_total(purchases, 'total')}: "
             f"tallystick bill {own_name} --month {month}"
         )
-    table = _by_model(found, texts) if customer else _by_customer(found, names)
+    table = _model_table(found, texts) if customer else _customer_table(found, names)
     options.print(Report({}, summary, table=table))
 
 
@@ -123,7 +123,7 @@ def _read(
     def sums(
         of: list[AccountId], side: Side, sources: set[bytes] | None = None
     ) -> Iterator[tuple[Exported, Any]]:
-        for each in exported_of(opened, kept, of, period):
+        for each in iter_exports(opened, kept, of, period):
             bounds = period.from_ns, period.to_ns
             selection = Selection([each.account], *bounds, side, counterparties=sources)
             yield each, invoice_sums(kept, selection, None, by_model=by_model or bool(customer))
@@ -134,7 +134,7 @@ def _read(
     own = set().union(*(kept.given(each) for each in accounts))
     paying = [each for each in accounts if each not in own]
     is_self = customer == opened.book.principal_name(opened.client.signer.principal)
-    wanted = set(paying) if is_self else _accounts(opened, customer)
+    wanted = set(paying) if is_self else _customer_accounts(opened, customer)
     sources = {each for each in (*wanted, *payers) if payers.get(each, each) in wanted}
     found = bills_from(sums(accounts, Side.CREDIT, sources if customer else None), payers, own)
     named = [each for each in paying if each in wanted]
@@ -143,7 +143,7 @@ def _read(
     return found, purchases, is_buyer
 
 
-def _bounds(month: str) -> tuple[str, str]:
+def _month_range(month: str) -> tuple[str, str]:
     try:
         first = date.fromisoformat(f"{month}-01")
     except ValueError as error:
@@ -154,7 +154,7 @@ def _bounds(month: str) -> tuple[str, str]:
     return first.isoformat(), after.isoformat()
 
 
-def _accounts(opened: Session, customer: str) -> set[AccountId]:
+def _customer_accounts(opened: Session, customer: str) -> set[AccountId]:
     """Returns a customer's accounts, such as `acme.USD` for the name `acme`."""
     if not customer:
         return set()
@@ -163,13 +163,13 @@ def _accounts(opened: Session, customer: str) -> set[AccountId]:
     return found or {opened.book.account(customer)}
 
 
-def _by_customer(bills: _Bills, names: Names) -> Table:
+def _customer_table(bills: _Bills, names: Names) -> Table:
     written = cache(format_amount)  # most discounts and refunds are 0
     rows = [
         (
             names.account(AccountId(customer)),
             f"{each.charges:,}",
-            *[written(steps, *unit) for steps in _amounts(each)],
+            *[written(steps, *unit) for steps in _bill_amounts(each)],
         )
         for (customer, unit), each in bills.items()
     ]
@@ -177,12 +177,12 @@ def _by_customer(bills: _Bills, names: Names) -> Table:
     return Table(("customer", "charges>", "charged>", "discount>", "given back>", "total>"), rows)
 
 
-def _by_model(bills: _Bills, texts: Mapping[bytes, str]) -> Table:
+def _model_table(bills: _Bills, texts: Mapping[bytes, str]) -> Table:
     rows = []
     for (_, unit), each in bills.items():
         for model, made in each.models.items():
             used = ", ".join(
-                f"{made.used[meter]:,} {text}" for meter, text in _meters(made.used, texts)
+                f"{made.used[meter]:,} {text}" for meter, text in _used_meters(made.used, texts)
             )
             if made.estimates:
                 used = f"{used} ({counted(made.estimates, 'estimated charge')})".lstrip()
@@ -195,24 +195,24 @@ def _by_model(bills: _Bills, texts: Mapping[bytes, str]) -> Table:
     return Table(("for", "charges>", "used", "amount>"), rows)
 
 
-def _meters(used: Iterable[bytes], texts: Mapping[bytes, str]) -> list[tuple[bytes, str]]:
+def _used_meters(used: Iterable[bytes], texts: Mapping[bytes, str]) -> list[tuple[bytes, str]]:
     named = [(meter, texts[meter]) for meter in used]
     return sorted(named, key=lambda each: (BY_LABEL.get(each[1], _LAST), each[1]))
 
 
-def _amounts(bill: Bill) -> tuple[int, int, int, int]:
+def _bill_amounts(bill: Bill) -> tuple[int, int, int, int]:
     return bill.charged, bill.discount, bill.given_back, bill.total
 
 
-def _total(bills: _Bills, amount: Literal["total", "estimated"]) -> str:
+def _format_total(bills: _Bills, amount: Literal["total", "estimated"]) -> str:
     sums: dict[tuple[str, int], int] = {}
     for (_, unit), each in bills.items():
         sums[unit] = sums.get(unit, 0) + getattr(each, amount)
     return ", ".join(format_amount(steps, *unit) for unit, steps in sorted(sums.items()))
 
 
-def _data(bills: _Bills, names: Names, texts: Mapping[bytes, str]) -> list[dict[str, Any]]:
-    ordered = cache(lambda used: _meters(used, texts))
+def _bills_json(bills: _Bills, names: Names, texts: Mapping[bytes, str]) -> list[dict[str, Any]]:
+    ordered = cache(lambda used: _used_meters(used, texts))
     return [
         {
             "customer": names.account(AccountId(customer)),
@@ -224,7 +224,7 @@ def _data(bills: _Bills, names: Names, texts: Mapping[bytes, str]) -> list[dict[
             **dict(
                 zip(
                     ("charged", "discount", "given_back", "total"),
-                    map(str, _amounts(each)),
+                    map(str, _bill_amounts(each)),
                     strict=True,
                 )
             ),

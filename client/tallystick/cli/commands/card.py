@@ -5,10 +5,10 @@ from typing import Annotated, Any, Final
 
 import typer
 
-from tallystick.cli.support.ids import id_of
+from tallystick.cli.support.ids import parse_id
 from tallystick.cli.support.options import MAX_SECONDS, Options
-from tallystick.cli.support.output import CommandFailed, Report, Table, fields_of
-from tallystick.cli.support.price_lookup_errors import advised
+from tallystick.cli.support.output import CommandFailed, Report, Table, json_fields
+from tallystick.cli.support.price_lookup_errors import with_price_advice
 from tallystick.cli.support.price_options import (
     BOOK_HELP,
     FreeZerosOption,
@@ -21,15 +21,15 @@ from tallystick.cli.support.rate_card_checks import (
     NS_PER_S,
     change_notes,
     check_doubts,
+    check_notice_period,
     gap_notes,
-    notice,
-    odd_names,
+    unsafe_name_warnings,
 )
 from tallystick.cli.support.session import Session
 from tallystick.errors import InvalidArgument
 from tallystick.prices import ANY, ImportPolicy, Meter, Seller
 from tallystick.prices.time_windows import ALWAYS, Window
-from tallystick.reading.price_comparison import SOLD_AS, ListedCard, providers_of
+from tallystick.reading.price_comparison import SOLD_AS, ListedCard, provider_names
 from tallystick.resources.cards import DEFAULT_NOTICE_S
 from tallystick.resources.price_lists import NO_CARD, PublishedCard, models_of
 from tallystick_ledger.ids import CardId
@@ -108,13 +108,13 @@ def publish(
     """
     policy = ImportPolicy(repair, free_zeros, same_as_parents)
     book = open_source(source, policy, Seller(provider, unit))
-    seconds = notice(seconds)
-    with advised(book, source, provider, ""):
+    seconds = check_notice_period(seconds)
+    with with_price_advice(book, source, provider, ""):
         card = book.card(provider, time.time_ns() + int(seconds * NS_PER_S), book.unit_of(provider))
     models, left_out = models_of(card, model)
     check_doubts(book, card, models, doubtful=doubtful)
     changes = book.later(card, models)
-    old = CardId(id_of("card", supersedes)) if supersedes else NO_CARD
+    old = CardId(parse_id("card", supersedes)) if supersedes else NO_CARD
     with options.session(sends=True) as opened:
         made = opened.client.price_lists.publish(
             book,
@@ -129,7 +129,7 @@ def publish(
             later=later,
             doubtful=True,  # already checked above
         )
-    notes = odd_names(models) + gap_notes(book, card, models)
+    notes = unsafe_name_warnings(models) + gap_notes(book, card, models)
     notes += [] if later else change_notes(card, changes, models)
     report = _report_published(made, called or provider, left_out, notes)
     if model is None:
@@ -167,7 +167,7 @@ def _report_published(
             "provider": provider,
             "cards": [
                 {
-                    **fields_of(each, "card models lines effective_from_ns new=is_new"),
+                    **json_fields(each, "card models lines effective_from_ns new=is_new"),
                     "supersedes": None if each.supersedes == NO_CARD else each.supersedes.hex(),
                     "beside": [card.row.card.hex() for card in each.beside],
                 }
@@ -202,7 +202,7 @@ def end(
             )
         ends_ns: int = row.superseded_from_ns
         if not ends_ns:
-            created = opened.client.cards.end(row.card, effective_in_s=notice(seconds))
+            created = opened.client.cards.end(row.card, effective_in_s=check_notice_period(seconds))
             (ending,) = opened.client.cards.get([created.id])
             ends_ns = 0 if ending is None else ending.effective_from_ns
     options.report(
@@ -235,9 +235,9 @@ def list_cards(
         now_ns = time.time_ns()
         names = opened.client.names(NameKind.PROVIDER)
         names += opened.client.names(NameKind.METER, SOLD_AS)
-        states = {row.card: _state(row, now_ns, is_end=_is_end(opened, row)) for row in rows}
+        states = {row.card: _status_label(row, now_ns, is_end=_is_end(opened, row)) for row in rows}
         shown = [row for row in rows if every or states[row.card] in {"in force", "later"}]
-        providers = {row.card: " or ".join(providers_of(row, names)) for row in shown}
+        providers = {row.card: " or ".join(provider_names(row, names)) for row in shown}
         table = [
             (
                 row.card.hex(),
@@ -293,7 +293,7 @@ def show(
             "prices": [line_data(listed, line) for line in lines],
         },
         f"{len(lines)} of {listed.row.line_count} lines of {listed.provider}, "
-        f"{_state(listed.row, now_ns)}.",
+        f"{_status_label(listed.row, now_ns)}.",
         [
             ("card", listed.row.card.hex()),
             ("owner", listed.row.owner.hex()),
@@ -308,7 +308,7 @@ LINE_COLUMNS: Final = ("model", "meter", "tier", "region", "above>", "window", "
 
 def read_card(opened: Session, card: str) -> ListedCard:
     """Fetches a rate card by ID, or raises `CommandFailed` if it is not found."""
-    listed = opened.client.cards.read(CardId(id_of("card", card)))
+    listed = opened.client.cards.read(CardId(parse_id("card", card)))
     if listed is None:
         raise CommandFailed(
             f"Rate card {card} not found, or not visible to this key.",
@@ -326,7 +326,7 @@ def line_cells(opened: Session, card: ListedCard, line: PriceLineRow) -> tuple[s
     elif line.flags & Flags.FREE:
         price = "free"
     else:
-        price = opened.written(line.price, card.row.unit)
+        price = opened.format_amount(line.price, card.row.unit)
     return (
         card.text(line.model),
         card.text(line.meter),
@@ -356,13 +356,13 @@ def line_data(card: ListedCard, line: PriceLineRow) -> dict[str, Any]:
 
 def _card_data(row: CardRow, now_ns: int) -> dict[str, Any]:
     return {
-        **fields_of(row, "card owner unit lines=line_count"),
-        "state": _state(row, now_ns),
-        **fields_of(row, "effective_from_ns superseded_from_ns supersedes lines_root"),
+        **json_fields(row, "card owner unit lines=line_count"),
+        "state": _status_label(row, now_ns),
+        **json_fields(row, "effective_from_ns superseded_from_ns supersedes lines_root"),
     }
 
 
-def _state(row: CardRow, now_ns: int, *, is_end: bool = False) -> str:
+def _status_label(row: CardRow, now_ns: int, *, is_end: bool = False) -> str:
     if not row.is_published:
         return "draft"
     if row.superseded_from_ns and row.superseded_from_ns <= now_ns:

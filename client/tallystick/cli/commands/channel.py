@@ -35,9 +35,15 @@ from tallystick.cli.support.options import (
     UniqueOption,
     receipt_data,
 )
-from tallystick.cli.support.output import CommandFailed, Report, Table, fields_of, steps_of
-from tallystick.cli.support.posted_records import afterwards, amount_posted, effects_of
-from tallystick.cli.support.session import Owns, Session, find_signer, room_for_keys, side_of
+from tallystick.cli.support.output import CommandFailed, Report, Table, json_amounts, json_fields
+from tallystick.cli.support.posted_records import amount_posted, fetch_effects, try_read
+from tallystick.cli.support.session import (
+    Owns,
+    Session,
+    find_signer,
+    key_quota_warning,
+    party_matcher,
+)
 from tallystick.errors import InvalidArgument, OutcomeUnknown, TallystickError
 from tallystick.keys.keyfile import KeyFile, new_key_file, read_key_file, write_key_file
 from tallystick.off_ledger.vouchers import NO_COMMITMENT, Voucher, commitment_to
@@ -94,7 +100,7 @@ def open_(
         parsed = opened.amount(amount, debit)
         unit = opened.unit_of(debit)
         # Save the key first: without it, no voucher could be signed against the deposit.
-        held, unnamed = _keep_key(opened.directory, _key_note(unit), key_of)
+        held, unnamed = _save_key(opened.directory, _key_label(unit), key_of)
         try:
             channel = opened.client.channels.open(
                 debit,
@@ -116,16 +122,16 @@ def open_(
             raise
         path = _key_path(opened.directory, channel.id.hex())
         unnamed.rename(path)
-        report = _opened(opened, channel, path, [] if key_of else room_for_keys(opened))
+        report = _opening_report(opened, channel, path, [] if key_of else key_quota_warning(opened))
     options.print(report)
 
 
-def _opened(
+def _opening_report(
     opened: Session, channel: Channel, path: Path, more: Sequence[tuple[str, str]]
 ) -> Report:
-    row = afterwards(lambda: opened.client.channels.get([channel.id])[0], None)
+    row = try_read(lambda: opened.client.channels.get([channel.id])[0], None)
     deposit = channel.deposit if row is None else row.deposit
-    written = opened.written_for(deposit, channel.payer_account)
+    written = opened.format_for(deposit, channel.payer_account)
     sides = channel.payer_account, channel.payee_account
     payer, payee = (opened.book.account_name(each) for each in sides)
     public_key = channel.key.public_key.hex()
@@ -164,16 +170,16 @@ def voucher(
 
     Works offline, unless the channel's unit is missing from the key file and must be looked up.
     """
-    channel_id = _channel_id(channel)
+    channel_id = _parse_channel_id(channel)
     with options.session() as opened:
         held = read_key_file(channel_key or _key_path(opened.directory, channel_id.hex()))
-        unit = _noted_unit(held) or _unit_of(opened, channel_id, amount)
-        parsed = opened.amount_in(amount, unit, "The channel is in")
+        unit = _unit_from_label(held) or _channel_unit(opened, channel_id, amount)
+        parsed = opened.parse_in_unit(amount, unit, "The channel is in")
         commitment = NO_COMMITMENT if usage is None else commitment_to(_read(usage))
         signed = Voucher.sign(
             held.key, opened.client.ledger_id, channel_id, parsed.steps, commitment
         )
-        written = opened.written(signed.cumulative, unit)
+        written = opened.format_amount(signed.cumulative, unit)
     if not options.as_json:  # stdout carries only the voucher, so that it can be piped
         typer.echo(for_terminal(f"This voucher pays {written} in total."), err=True)
     options.report(_voucher_data(signed), signed.hex())
@@ -191,7 +197,7 @@ def check(
 ) -> None:
     """Verify a voucher's signature offline."""
     signed = Voucher.from_hex(voucher)
-    signed.verify(_public_key(channel_key))
+    signed.verify(_parse_public_key(channel_key))
     Report(
         _voucher_data(signed),
         f"Signed: the channel {signed.channel.hex()} pays {signed.cumulative} minor units in "
@@ -210,15 +216,17 @@ def redeem(
     ],
 ) -> None:
     """Redeem vouchers as the payee. Only the latest voucher of each channel counts."""
-    signed = [Voucher.from_hex(text) for text in _lines(vouchers)]
+    signed = [Voucher.from_hex(text) for text in _voucher_lines(vouchers)]
     if not signed:
         raise InvalidArgument("No vouchers were provided.")
-    with options.session(sends=True, owner=_side_of(signed[0].channel, of_payer=False)) as opened:
+    with options.session(
+        sends=True, owner=_party_matcher(signed[0].channel, of_payer=False)
+    ) as opened:
         done = opened.client.channels.redeem_many(signed)
         if len(done) == 1 and (error := done[0].error) is not None:
             raise error
-        received = _received(opened, done)
-        table = Table(("channel", "cumulative>", "result"), _rows(opened, done))
+        received = _describe_received(opened, done)
+        table = Table(("channel", "cumulative>", "result"), _redemption_rows(opened, done))
     refused = sum(not each.ok for each in done)
     options.report(
         {"redeemed": [_redeemed_data(each) for each in done], "refused": refused},
@@ -232,13 +240,13 @@ def redeem(
 @app.command("top-up", cls=AmountCommand)
 def top_up(options: AmountOptions, channel: _Channel, amount: AmountArgument) -> None:
     """Add AMOUNT to a channel's deposit. Requires the payer's key."""
-    channel_id = _channel_id(channel)
-    with options.session(sends=True, owner=_side_of(channel_id, of_payer=True)) as opened:
-        unit = _unit_of(opened, channel_id, amount)
-        parsed = opened.amount_in(amount, unit, "The channel is in")
+    channel_id = _parse_channel_id(channel)
+    with options.session(sends=True, owner=_party_matcher(channel_id, of_payer=True)) as opened:
+        unit = _channel_unit(opened, channel_id, amount)
+        parsed = opened.parse_in_unit(amount, unit, "The channel is in")
         receipt = opened.client.channels.top_up(channel_id, parsed.steps)
         steps = amount_posted(opened.client, receipt, parsed.steps)
-        written = opened.written(steps, unit)
+        written = opened.format_amount(steps, unit)
     options.signed(
         receipt,
         f"Added {written} to the deposit of {channel_id.hex()}.",
@@ -254,11 +262,11 @@ def close(options: Options, channel: _Channel) -> None:
     If the payee closes it, this takes effect immediately. If the payer does, it takes effect after
     the challenge period.
     """
-    channel_id = _channel_id(channel)
-    with options.session(sends=True, owner=_side_of(channel_id)) as opened:
+    channel_id = _parse_channel_id(channel)
+    with options.session(sends=True, owner=_party_matcher(channel_id)) as opened:
         receipt = opened.client.channels.close(channel_id)
-        row = afterwards(lambda: opened.client.channels.get([channel_id])[0], None)
-        back = "" if row is None else opened.written_for(row.rest, row.payee_account)
+        row = try_read(lambda: opened.client.channels.get([channel_id])[0], None)
+        back = "" if row is None else opened.format_for(row.rest, row.payee_account)
     if row is not None and row.is_open:
         until = moment(row.closes_at_ns)
         did = f"Closing {channel_id.hex()}: the payee can still redeem until {until}"
@@ -272,23 +280,21 @@ def show(options: Options, channel: _Channel) -> None:
     """Show a channel's key, accounts and remaining deposit. Requires the payer's or the payee's
     key.
     """
-    channel_id = _channel_id(channel)
-    with options.session(owner=_side_of(channel_id)) as opened:
+    channel_id = _parse_channel_id(channel)
+    with options.session(owner=_party_matcher(channel_id)) as opened:
         (row,) = opened.client.channels.get([channel_id])
         if row is None:
             raise CommandFailed(
                 f"Channel {channel_id.hex()} not found, or not visible to this key.",
                 advice="Check the ID and -k. Closed channels are eventually pruned.",
             )
-        rest, paid = (
-            opened.written_for(steps, row.payee_account) for steps in (row.rest, row.paid)
-        )
+        rest, paid = (opened.format_for(steps, row.payee_account) for steps in (row.rest, row.paid))
     options.report(
         {
             "channel": channel_id.hex(),
-            **fields_of(row, "payer=payer_account payee=payee_account channel_key=key"),
-            **steps_of(row, "deposit paid highest"),
-            **fields_of(row, "challenge_ns closes_at_ns status"),
+            **json_fields(row, "payer=payer_account payee=payee_account channel_key=key"),
+            **json_amounts(row, "deposit paid highest"),
+            **json_fields(row, "challenge_ns closes_at_ns status"),
         },
         f"{row.status.name}: it has paid {paid}; {rest} "
         + ("left." if row.is_open else "returned."),
@@ -300,11 +306,11 @@ def _key_path(directory: Path, channel: str) -> Path:
     return directory / KEYS_DIRECTORY / f"channel-{channel}.key"
 
 
-def _keep_key(directory: Path, note: str, key_of: str) -> tuple[KeyFile, Path]:
+def _save_key(directory: Path, note: str, key_of: str) -> tuple[KeyFile, Path]:
     """Saves a channel's voucher-signing key, new or reused, under a temporary file name."""
     held = new_key_file(os.urandom(SEED_BYTES), note)
     if key_of:
-        earlier = _key_path(directory, _channel_id(key_of).hex())
+        earlier = _key_path(directory, _parse_channel_id(key_of).hex())
         held = KeyFile(read_key_file(earlier).key, name=note)
     path = _key_path(directory, f"new-{held.key.public_key.hex()[:16]}")
     path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -312,25 +318,25 @@ def _keep_key(directory: Path, note: str, key_of: str) -> tuple[KeyFile, Path]:
     return held, path
 
 
-def _key_note(unit: UnitId | None) -> str:
+def _key_label(unit: UnitId | None) -> str:
     """Returns a name for the channel's key that includes the unit, so that `tallystick channel
     voucher` can work offline.
     """
     return "channel" if unit is None else f"channel in unit {unit.hex()}"
 
 
-def _noted_unit(held: KeyFile) -> UnitId | None:
+def _unit_from_label(held: KeyFile) -> UnitId | None:
     found = re.fullmatch("channel in unit ([0-9a-f]{32})", held.name)
     return UnitId(bytes.fromhex(found[1])) if found else None
 
 
-def _unit_of(opened: Session, channel: ChannelId, words: Sequence[str]) -> UnitId | None:
+def _channel_unit(opened: Session, channel: ChannelId, words: Sequence[str]) -> UnitId | None:
     """Looks up the channel's unit, or returns None if no local key can read the channel.
 
     Raises:
         InvalidArgument: The unit is unknown and the amount is not in minor units.
     """
-    signer = afterwards(lambda: find_signer(opened, _side_of(channel)), None)
+    signer = try_read(lambda: find_signer(opened, _party_matcher(channel)), None)
     if signer is not None:
         (row,) = opened.client.channels.get([channel], signer=signer)
         accounts = [] if row is None else [row.payer_account, row.payee_account]
@@ -345,57 +351,59 @@ def _unit_of(opened: Session, channel: ChannelId, words: Sequence[str]) -> UnitI
     return None
 
 
-def _side_of(channel: ChannelId, *, of_payer: bool | None = None) -> Owns:
+def _party_matcher(channel: ChannelId, *, of_payer: bool | None = None) -> Owns:
     """Returns a predicate that matches keys of the channel's payer or payee, or of either if
     `of_payer` is None.
     """
-    return side_of(
+    return party_matcher(
         lambda opened, signer: opened.client.channels.get([channel], signer=signer)[0],
         of_payer=of_payer,
     )
 
 
-def _received(opened: Session, done: Sequence[Redeemed]) -> str:
+def _describe_received(opened: Session, done: Sequence[Redeemed]) -> str:
     """Describes how much each account received from the redeemed vouchers."""
     paid: Counter[AccountId] = Counter()
-    for effect in effects_of(opened.client, [each.receipt for each in done]):
+    for effect in fetch_effects(opened.client, [each.receipt for each in done]):
         if effect.cause is Cause.VOUCHER:
             paid[effect.credit_account] += effect.amount
     parts = [
-        f"{opened.book.account_name(account)} received {opened.written_for(steps, account)}"
+        f"{opened.book.account_name(account)} received {opened.format_for(steps, account)}"
         for account, steps in paid.items()
     ]
     return f": {', '.join(parts)}" if parts else ""
 
 
-def _rows(opened: Session, done: Sequence[Redeemed]) -> list[tuple[str, str, str]]:
+def _redemption_rows(opened: Session, done: Sequence[Redeemed]) -> list[tuple[str, str, str]]:
     ids = [each.voucher.channel for each in done]
-    rows = afterwards(lambda: opened.client.channels.get(ids), [None] * len(ids))
+    rows = try_read(lambda: opened.client.channels.get(ids), [None] * len(ids))
     return [
         (
             each.voucher.channel.hex(),
-            _in_unit_of(opened, row, each.voucher.cumulative),
+            _format_amount(opened, row, each.voucher.cumulative),
             each.result.code.name,
         )
         for each, row in zip(done, rows, strict=True)
     ]
 
 
-def _in_unit_of(opened: Session, row: ChannelRow | None, steps: int) -> str:
+def _format_amount(opened: Session, row: ChannelRow | None, steps: int) -> str:
     return (
-        opened.written(steps, None) if row is None else opened.written_for(steps, row.payee_account)
+        opened.format_amount(steps, None)
+        if row is None
+        else opened.format_for(steps, row.payee_account)
     )
 
 
-def _channel_id(text: str) -> ChannelId:
-    return ChannelId(_raw(text, ID_BYTES, "channel"))
+def _parse_channel_id(text: str) -> ChannelId:
+    return ChannelId(_parse_hex(text, ID_BYTES, "channel"))
 
 
-def _public_key(text: str) -> PublicKey:
-    return PublicKey(_raw(text, KEY_BYTES, "public key"))
+def _parse_public_key(text: str) -> PublicKey:
+    return PublicKey(_parse_hex(text, KEY_BYTES, "public key"))
 
 
-def _raw(text: str, size: int, what: str) -> bytes:
+def _parse_hex(text: str, size: int, what: str) -> bytes:
     raw = bytes_of(text)
     if len(raw) != size:
         raise InvalidArgument(
@@ -411,7 +419,7 @@ def _read(path: Path) -> bytes:
         raise CommandFailed(f"Failed to read {path}: {error.strerror}.") from error
 
 
-def _lines(vouchers: list[str]) -> list[str]:
+def _voucher_lines(vouchers: list[str]) -> list[str]:
     if vouchers != ["-"]:
         return vouchers
     try:
@@ -423,7 +431,7 @@ def _lines(vouchers: list[str]) -> list[str]:
 def _voucher_data(signed: Voucher) -> dict[str, str]:
     return {
         "voucher": signed.hex(),
-        **fields_of(signed, "ledger=ledger_id channel"),
+        **json_fields(signed, "ledger=ledger_id channel"),
         "cumulative": str(signed.cumulative),
         "commitment": signed.commitment.hex(),
     }

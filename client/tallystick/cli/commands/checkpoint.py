@@ -47,7 +47,7 @@ def checkpoint(
                 "The profile has no genesis file, which is needed for the nodes' public keys."
             )
         opened.client.proofs.members()
-        before = _kept(file, opened.client.node_history)
+        before = _load_checkpoint(file, opened.client.node_history)
         try:
             note = opened.client.proofs.checkpoint(since=before, quorum=quorum)
         except LedgerRestored as error:
@@ -55,7 +55,7 @@ def checkpoint(
                 file, error, opened.client.proofs.checkpoint(quorum=quorum)
             ) from error
         except LedgerForked as error:
-            raise _evidence(file, error) from error
+            raise _save_fork_evidence(file, error) from error
         history = opened.client.node_history
     endorsement = history.check(note)
     old_size = 0 if before is None else history.check(before).checkpoint.size
@@ -63,10 +63,10 @@ def checkpoint(
         write_text(file, note.encode())
     except OSError as error:
         raise CommandFailed(f"Failed to write {file}: {error.strerror}.") from error
-    _report(file, endorsement, old_size).print(as_json=as_json)
+    _build_report(file, endorsement, old_size).print(as_json=as_json)
 
 
-def _report(file: Path, endorsement: Endorsement, old_size: int) -> Report:
+def _build_report(file: Path, endorsement: Endorsement, old_size: int) -> Report:
     tree, cosigners = endorsement.checkpoint, sorted(endorsement.cosigners)
     data = {
         "file": str(file),
@@ -88,7 +88,7 @@ def _report(file: Path, endorsement: Endorsement, old_size: int) -> Report:
     return Report(data, f"The log still contains the old checkpoint; {came} added since.", facts)
 
 
-def _kept(file: Path, history: History) -> Note | None:
+def _load_checkpoint(file: Path, history: History) -> Note | None:
     """Reads and verifies the saved checkpoint. Returns None if the file is missing.
 
     Raises:
@@ -125,7 +125,7 @@ def _save_restore_evidence(file: Path, error: LedgerRestored, note: Note) -> Com
     )
 
 
-def _evidence(file: Path, error: LedgerForked) -> CommandFailed:
+def _save_fork_evidence(file: Path, error: LedgerForked) -> CommandFailed:
     """Saves two conflicting checkpoints as evidence of a forked log, and returns the error to
     raise.
     """

@@ -7,11 +7,17 @@ import typer
 
 from tallystick.cli.support.amounts import AmountCommand
 from tallystick.cli.support.formatting import counted
-from tallystick.cli.support.ids import id_of
+from tallystick.cli.support.ids import parse_id
 from tallystick.cli.support.options import AmountOptions, Options
-from tallystick.cli.support.output import CommandFailed, Table, age, fields_of, steps_of
-from tallystick.cli.support.posted_records import afterwards, read_back
-from tallystick.cli.support.session import Owns, Session, side_of
+from tallystick.cli.support.output import (
+    CommandFailed,
+    Table,
+    format_age,
+    json_amounts,
+    json_fields,
+)
+from tallystick.cli.support.posted_records import read_back, try_read
+from tallystick.cli.support.session import Owns, Session, party_matcher
 from tallystick.keys.keyfile import Signer
 from tallystick_ledger.ids import ClaimId
 from tallystick_ledger.results import Cause
@@ -38,18 +44,18 @@ def list_claims(
                 row.claim.hex(),
                 opened.book.account_name(row.payer_account),
                 opened.book.account_name(row.payee_account),
-                _written(opened, row, row.amount),
-                _written(opened, row, row.rest),
+                _format_amount(opened, row, row.amount),
+                _format_amount(opened, row, row.rest),
                 row.status.name.lower(),
-                age(now_ns - row.opened_at_ns),
+                format_age(now_ns - row.opened_at_ns),
             )
             for row in rows
         ]
     data = [
         {
-            **fields_of(row, "claim payer=payer_account payee=payee_account"),
-            **steps_of(row, "amount paid waived rest"),
-            **fields_of(row, "status opened_at_ns ended_at_ns"),
+            **json_fields(row, "claim payer=payer_account payee=payee_account"),
+            **json_amounts(row, "amount paid waived rest"),
+            **json_fields(row, "status opened_at_ns ended_at_ns"),
         }
         for row in rows
     ]
@@ -78,49 +84,49 @@ def pay(
     ] = None,
 ) -> None:
     """Pay a claim in full or in part, as its payer."""
-    claim_id = _claim_id(claim)
-    with options.session(sends=True, owner=_side_of(claim_id, of_payer=True)) as opened:
-        row = _row(opened, claim_id)
+    claim_id = _parse_claim_id(claim)
+    with options.session(sends=True, owner=_party_matcher(claim_id, of_payer=True)) as opened:
+        row = _fetch_claim(opened, claim_id)
         debit = row.payer_account if account is None else opened.book.account(account)
         steps = opened.amount(amount, debit).steps if amount else row.rest
         receipt = opened.client.claims.pay(claim_id, steps, debit)
-        steps = read_back(opened.client, receipt).moved(Cause.PAY_CLAIM) or steps
-        after = afterwards(lambda: _row(opened, claim_id), None)
+        steps = read_back(opened.client, receipt).sum_effects(Cause.PAY_CLAIM) or steps
+        after = try_read(lambda: _fetch_claim(opened, claim_id), None)
         left = row.rest - steps if after is None else after.rest
-        written, rest = opened.written_for(steps, debit), opened.written_for(left, debit)
+        written, rest = opened.format_for(steps, debit), opened.format_for(left, debit)
     options.signed(receipt, f"Paid {written}; {rest} left.", claim=claim_id, amount=str(steps))
 
 
 @app.command()
 def waive(options: Options, claim: _Claim) -> None:
     """Waive the unpaid part of a claim, as its payee."""
-    claim_id = _claim_id(claim)
-    with options.session(sends=True, owner=_side_of(claim_id, of_payer=False)) as opened:
+    claim_id = _parse_claim_id(claim)
+    with options.session(sends=True, owner=_party_matcher(claim_id, of_payer=False)) as opened:
         receipt = opened.client.claims.waive(claim_id)
-        after = afterwards(lambda: _row(opened, claim_id), None)
-        waived = "" if after is None else f" {_written(opened, after, after.waived)} of"
+        after = try_read(lambda: _fetch_claim(opened, claim_id), None)
+        waived = "" if after is None else f" {_format_amount(opened, after, after.waived)} of"
     options.signed(receipt, f"Waived{waived} {claim_id.hex()}.", claim=claim_id)
 
 
-def _side_of(claim: ClaimId, *, of_payer: bool) -> Owns:
+def _party_matcher(claim: ClaimId, *, of_payer: bool) -> Owns:
     def find(opened: Session, signer: Signer) -> ClaimRow | None:
         rows = opened.client.claims(signer.principal, signer=signer)
         return next((row for row in rows if row.claim == claim), None)
 
-    return side_of(find, of_payer=of_payer)
+    return party_matcher(find, of_payer=of_payer)
 
 
-def _written(opened: Session, row: ClaimRow, steps: int) -> str:
+def _format_amount(opened: Session, row: ClaimRow, steps: int) -> str:
     """Formats an amount in the claim's unit, read from the payer's or the payee's account."""
-    is_payers = opened.row_of(row.payer_account) is not None
-    return opened.written_for(steps, row.payer_account if is_payers else row.payee_account)
+    is_payers = opened.fetch_account(row.payer_account) is not None
+    return opened.format_for(steps, row.payer_account if is_payers else row.payee_account)
 
 
-def _claim_id(text: str) -> ClaimId:
-    return ClaimId(id_of("claim", text))
+def _parse_claim_id(text: str) -> ClaimId:
+    return ClaimId(parse_id("claim", text))
 
 
-def _row(opened: Session, claim: ClaimId) -> ClaimRow:
+def _fetch_claim(opened: Session, claim: ClaimId) -> ClaimRow:
     for row in opened.client.claims():
         if row.claim == claim:
             return row

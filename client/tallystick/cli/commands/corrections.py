@@ -10,10 +10,10 @@ import typer
 from tallystick.building.references import resolve_idempotency_key
 from tallystick.cli.commands.card import read_card
 from tallystick.cli.support.amounts import AmountCommand
-from tallystick.cli.support.charge_descriptions import Bills, places_of
+from tallystick.cli.support.charge_descriptions import Bills, tier_and_region
 from tallystick.cli.support.cited_records import charge_at, cited_account
 from tallystick.cli.support.formatting import counted, span
-from tallystick.cli.support.ids import id_of
+from tallystick.cli.support.ids import parse_id
 from tallystick.cli.support.options import (
     MAX_DAYS,
     AmountArgument,
@@ -23,7 +23,7 @@ from tallystick.cli.support.options import (
     ReferenceOption,
     UniqueOption,
 )
-from tallystick.cli.support.output import Table, age, fields_of, steps_of
+from tallystick.cli.support.output import Table, format_age, json_amounts, json_fields
 from tallystick.cli.support.posted_records import amount_posted, read_back
 from tallystick.cli.support.price_options import USED_OPTION, read_served
 from tallystick.cli.support.session import Owns, Session
@@ -63,13 +63,13 @@ def refund(
 ) -> None:
     """Refund all or part of a payment that you received."""
     reference, unique = resolve_idempotency_key(idempotency_key, reference, unique)
-    with options.session(sends=True, owner=_side_of(cited, of_payee=True)) as opened:
-        steps, account = _amount(opened, cited, amount, of_payee=True)
+    with options.session(sends=True, owner=_party_matcher(cited, of_payee=True)) as opened:
+        steps, account = _parse_amount(opened, cited, amount, of_payee=True)
         receipt = opened.client.payments.refund(
-            cited, steps, _reason(reason), reference=reference, unique=unique
+            cited, steps, _parse_reason(reason), reference=reference, unique=unique
         )
-        steps = read_back(opened.client, receipt).moved(Cause.REFUND) or steps
-        did = f"Refunded {_written(opened, steps, account)} of record {cited}"
+        steps = read_back(opened.client, receipt).sum_effects(Cause.REFUND) or steps
+        did = f"Refunded {_format_amount(opened, steps, account)} of record {cited}"
     options.posted(receipt, did, cited=cited, amount=str(steps))
 
 
@@ -126,22 +126,22 @@ def reprice(
             "--used requires AMOUNT, --card and --model.",
             advice="Alternatively, pass --usage, such as --usage input=2,output=38.",
         )
-    with options.session(sends=True, owner=_side_of(cited, of_payee=True)) as opened:
+    with options.session(sends=True, owner=_party_matcher(cited, of_payee=True)) as opened:
         if used:
-            steps, account = _amount(opened, cited, amount or (), of_payee=True)
-            ids = CardId(id_of("card", card)), NameId(id_of("model", model))
+            steps, account = _parse_amount(opened, cited, amount or (), of_payee=True)
+            ids = CardId(parse_id("card", card)), NameId(parse_id("model", model))
             new = _Repriced(steps, *ids, read_served(used, tier, region))
         else:
             account = cited_account(opened, cited, of_payee=True)
-            new = _priced_again(opened, cited, account, usage, (card, model, tier, region))
+            new = _reprice_usage(opened, cited, account, usage, (card, model, tier, region))
         receipt = opened.client.payments.reprice(
             cited, new.amount, card=new.card, model=new.model, usage=new.usage
         )
         posted = read_back(opened.client, receipt)
         steps = posted.record.amount if isinstance(posted.record, Reprice) else new.amount
-        back = posted.moved(Cause.REPRICE)
-        rest = _written(opened, back, account) if back else "the rest"
-        did = f"Record {cited} now costs {_written(opened, steps, account)}; {rest} refunded"
+        back = posted.sum_effects(Cause.REPRICE)
+        rest = _format_amount(opened, back, account) if back else "the rest"
+        did = f"Record {cited} now costs {_format_amount(opened, steps, account)}; {rest} refunded"
     options.posted(receipt, did, cited=cited, amount=str(steps))
 
 
@@ -153,7 +153,7 @@ class _Repriced:
     usage: ServedUsage
 
 
-def _priced_again(
+def _reprice_usage(
     opened: Session,
     cited: int,
     account: AccountId | None,
@@ -175,8 +175,8 @@ def _priced_again(
         )
     charge, before, entry = charge_at(opened, cited, account)
     bills, at_ns = Bills(opened), entry.timestamp_ns
-    bills.learn_from_history(account, [entry])
-    priced = bills.priced(charge, at_ns)
+    bills.load_terms_from_history(account, [entry])
+    priced = bills.pricing_basis(charge, at_ns)
     if priced is None:
         raise InvalidArgument(
             f"Cannot look up the pricing of record {cited}: it was priced by a quote, or its hold "
@@ -185,7 +185,7 @@ def _priced_again(
         )
     listed = read_card(opened, card) if card else priced.card
     name = listed.model(model or priced.card.text(priced.model))
-    was_tier, was_region = places_of(priced, before)
+    was_tier, was_region = tier_and_region(priced, before)
     served = listed.served(name, parse_usage(usage), tier or was_tier, region or was_region)
     return _Repriced(listed.price(name, served, at_ns), listed.row.card, name, served)
 
@@ -202,13 +202,13 @@ def open_(
     ] = 7.0,
 ) -> None:
     """Dispute all or part of a payment that you made. No funds move yet."""
-    with options.session(sends=True, owner=_side_of(cited, of_payee=False)) as opened:
-        steps, account = _amount(opened, cited, amount, of_payee=False)
+    with options.session(sends=True, owner=_party_matcher(cited, of_payee=False)) as opened:
+        steps, account = _parse_amount(opened, cited, amount, of_payee=False)
         receipt = opened.client.disputes.open(
-            cited, steps, _reason(reason), answer_within_s=days * _S_PER_DAY
+            cited, steps, _parse_reason(reason), answer_within_s=days * _S_PER_DAY
         )
         steps = amount_posted(opened.client, receipt, steps)
-        asked = _written(opened, steps, account)
+        asked = _format_amount(opened, steps, account)
     did = f"Disputed {asked} of record {cited}; the payee has {span(days, 'day')} to respond"
     options.posted(receipt, did, cited=cited, amount=str(steps))
 
@@ -216,23 +216,23 @@ def open_(
 @dispute_app.command(cls=AmountCommand)
 def accept(options: AmountOptions, cited: _Cited, amount: AmountArgument) -> None:
     """Accept a dispute as the payee, and refund all or part of the disputed amount."""
-    with options.session(sends=True, owner=_side_of(cited, of_payee=True)) as opened:
-        steps, account = _amount(opened, cited, amount, of_payee=True)
+    with options.session(sends=True, owner=_party_matcher(cited, of_payee=True)) as opened:
+        steps, account = _parse_amount(opened, cited, amount, of_payee=True)
         if steps == 0:
             raise InvalidArgument(
                 "Cannot accept a dispute with an amount of zero.",
                 advice="To refund nothing, use: tallystick dispute reject.",
             )
         receipt = opened.client.disputes.answer(cited, steps)
-        steps = read_back(opened.client, receipt).moved(Cause.DISPUTE) or steps
-        did = f"Refunded {_written(opened, steps, account)} of record {cited}"
+        steps = read_back(opened.client, receipt).sum_effects(Cause.DISPUTE) or steps
+        did = f"Refunded {_format_amount(opened, steps, account)} of record {cited}"
     options.posted(receipt, did, cited=cited, amount=str(steps))
 
 
 @dispute_app.command()
 def reject(options: Options, cited: _Cited) -> None:
     """Reject a dispute as the payee, without a refund."""
-    with options.session(sends=True, owner=_side_of(cited, of_payee=True)) as opened:
+    with options.session(sends=True, owner=_party_matcher(cited, of_payee=True)) as opened:
         receipt = opened.client.disputes.answer(cited, 0)
     options.posted(receipt, f"Rejected the dispute of record {cited}", cited=cited, amount="0")
 
@@ -257,20 +257,20 @@ def list_disputes(
                     str(row.cited),
                     opened.book.account_name(row.payer_account),
                     opened.book.account_name(row.payee_account),
-                    opened.written_for(row.disputed, own),
+                    opened.format_for(row.disputed, own),
                     row.reason.name.lower(),
-                    _state(row, now_ns),
-                    age(now_ns - row.opened_at_ns),
-                    age(row.deadline_ns - now_ns),
+                    _dispute_status(row, now_ns),
+                    format_age(now_ns - row.opened_at_ns),
+                    format_age(row.deadline_ns - now_ns),
                 )
             )
     data = [
         {
-            **fields_of(row, "cited payer=payer_account payee=payee_account"),
-            **steps_of(row, "amount disputed accepted"),
+            **json_fields(row, "cited payer=payer_account payee=payee_account"),
+            **json_amounts(row, "amount disputed accepted"),
             "reason": row.reason.name,
-            "status": _state(row, now_ns).upper(),
-            **fields_of(row, "opened_at_ns deadline_ns"),
+            "status": _dispute_status(row, now_ns).upper(),
+            **json_fields(row, "opened_at_ns deadline_ns"),
         }
         for row in rows
     ]
@@ -283,7 +283,7 @@ def list_disputes(
     )
 
 
-def _state(row: DisputeRow, now_ns: int) -> str:
+def _dispute_status(row: DisputeRow, now_ns: int) -> str:
     """Returns the dispute's status, or "lapsed" if it is open past its deadline.
 
     A missed deadline counts as a rejection, but the stored row is not updated.
@@ -293,13 +293,13 @@ def _state(row: DisputeRow, now_ns: int) -> str:
     return row.status.name.lower()
 
 
-def _side_of(cited: int, *, of_payee: bool) -> Owns:
+def _party_matcher(cited: int, *, of_payee: bool) -> Owns:
     return lambda opened, signer: (
         cited_account(opened, cited, of_payee=of_payee, signer=signer) is not None
     )
 
 
-def _amount(
+def _parse_amount(
     opened: Session, cited: int, words: Sequence[str], *, of_payee: bool
 ) -> tuple[int, AccountId | None]:
     """Parses an amount in the unit of the payment being corrected. Returns the amount and the
@@ -314,7 +314,7 @@ def _amount(
     account = cited_account(opened, cited, of_payee=of_payee)
     account = account or cited_account(opened, cited, of_payee=not of_payee)
     unit = None if account is None else opened.unit_of(account)
-    parsed = opened.amount_in(words, unit, f"Record {cited} paid")
+    parsed = opened.parse_in_unit(words, unit, f"Record {cited} paid")
     if parsed.symbol and unit is None:
         raise InvalidArgument(
             f"Cannot determine the unit of record {cited}: it involves no account in the address "
@@ -325,11 +325,13 @@ def _amount(
     return parsed.steps, account
 
 
-def _written(opened: Session, steps: int, account: AccountId | None) -> str:
-    return opened.written(steps, None) if account is None else opened.written_for(steps, account)
+def _format_amount(opened: Session, steps: int, account: AccountId | None) -> str:
+    return (
+        opened.format_amount(steps, None) if account is None else opened.format_for(steps, account)
+    )
 
 
-def _reason(text: str) -> CorrectionReason:
+def _parse_reason(text: str) -> CorrectionReason:
     try:
         return CorrectionReason[text.upper()]
     except KeyError:

@@ -17,7 +17,7 @@ from tallystick.cli.support.session import Session
 from tallystick.cross_ledger.address_book import RemoteAddressBook
 from tallystick.cross_ledger.introductions import Introduction
 from tallystick.cross_ledger.payments import BegunPayment, BridgedPayment, Route
-from tallystick.cross_ledger.routing import writer
+from tallystick.cross_ledger.routing import amount_formatter
 from tallystick.errors import (
     ConfigurationError,
     InvalidArgument,
@@ -45,7 +45,7 @@ _OutOption: TypeAlias = Annotated[
 
 
 @dataclass(frozen=True, slots=True)
-class Terms:
+class CrossLedgerOptions:
     """The cross-ledger options of `transfer`. None means that an option was omitted."""
 
     at_most: str | None = None
@@ -60,21 +60,21 @@ def transfer(
     options: Options,
     sides: tuple[str, str],
     words: Sequence[str],
-    terms: Terms,
+    terms: CrossLedgerOptions,
     reference: str,
     *,
     unique: bool,
 ) -> None:
     """Pays an account on another ledger through a relayer and saves the receipts."""
-    (payer, name), out = sides, _directory(terms.out or Path())
+    (payer, name), out = sides, _output_directory(terms.out or Path())
     with options.session(sends=True, owner=payer) as opened:
         account, payee = opened.book.account(payer), RemoteAddressBook(opened.directory).get(name)
-        amount, at_most = _amounts(opened, account, payee, words, terms.at_most)
+        amount, at_most = _parse_amounts(opened, account, payee, words, terms.at_most)
         bridges, spend = opened.client.bridges, amount.symbol != payee.symbol
         begun = bridges.find(account, reference) if unique else None
         if begun is not None:
             _require_same(begun, payee, amount.steps, reference, spend=spend)
-            _note(
+            _print_note(
                 options,
                 f"A payment with reference {reference} was already started; it is not repeated.",
             )
@@ -89,7 +89,7 @@ def transfer(
                 via=terms.via or "",
                 most_held_s=held_s,
             )
-            offer = _offer(opened, account, payee, route)
+            offer = _offer_report(opened, account, payee, route)
             if terms.dry_run:
                 options.print(offer)
                 return
@@ -99,7 +99,7 @@ def transfer(
                     f"{offer.summary}",
                     advice="Nothing was paid. To accept this rate, pass the total as --at-most.",
                 )
-            _confirm(options, opened, offer)
+            _confirm_offer(options, opened, offer)
             # Do not pass `route=`: its offer may have expired during the confirmation prompt.
             begun = bridges.begin(
                 name,
@@ -111,10 +111,10 @@ def transfer(
                 via=route.agent,
                 most_held_s=route.held_s,
             )
-            _note(options, f"Reserved as hold {begun.hold.hex()}; waiting for the relayer.")
-        with _advising(payer):
+            _print_note(options, f"Reserved as hold {begun.hold.hex()}; waiting for the relayer.")
+        with _with_error_advice(payer):
             paid = bridges.outcome(begun, deadline_s=0 if terms.dry_run else terms.wait_s)
-        report = _paid(opened, paid, None if terms.dry_run else out, name)
+        report = _payment_report(opened, paid, None if terms.dry_run else out, name)
     options.print(report)
 
 
@@ -140,14 +140,14 @@ def outcome(
     Receipts are saved only if the payment arrived. Exits with code 3 if the funds were returned, or
     4 if the payment is in progress or its delivery is unproven.
     """
-    out = _directory(out)
-    with options.session(owner=account) as opened, _advising(account):
+    out = _output_directory(out)
+    with options.session(owner=account) as opened, _with_error_advice(account):
         paid = opened.client.bridges.outcome(hold, account, deadline_s=wait_s)
-        report = _paid(opened, paid, out)
+        report = _payment_report(opened, paid, out)
     options.print(report)
 
 
-def _directory(out: Path) -> Path:
+def _output_directory(out: Path) -> Path:
     if not out.is_dir():
         raise InvalidArgument(
             f"Not a directory: {out}.", advice="Pass an existing directory for the receipts."
@@ -155,7 +155,7 @@ def _directory(out: Path) -> Path:
     return out
 
 
-def _amounts(
+def _parse_amounts(
     opened: Session,
     account: AccountId,
     payee: Introduction,
@@ -167,7 +167,7 @@ def _amounts(
     The amount may be in the payee's unit or the payer's; the payee's takes precedence.
     """
     unit = opened.unit_of(account)
-    own = None if unit is None else opened.measure(unit)
+    own = None if unit is None else opened.unit_format(unit)
     units = {} if own is None else {own.symbol: own.exponent}
     if at_most and len(words) > 2 and words[-1] in units:  # `90 CNY --at-most 13 USD`
         words, at_most = words[:-1], f"{at_most} {words[-1]}"
@@ -193,9 +193,9 @@ def _require_same(
         raise first.taking(reference)
 
 
-def _offer(opened: Session, account: AccountId, payee: Introduction, route: Route) -> Report:
-    offer, gets = route.offer, writer(payee)(route.amount)
-    price, own = opened.written_for(route.price, account), opened.measure(offer.from_unit)
+def _offer_report(opened: Session, account: AccountId, payee: Introduction, route: Route) -> Report:
+    offer, gets = route.offer, amount_formatter(payee)(route.amount)
+    price, own = opened.format_for(route.price, account), opened.unit_format(offer.from_unit)
     exponent = 0 if own is None else own.exponent
     rate = Context(_RATE_DIGITS).divide(offer.gets * 10**exponent, offer.pays * 10**payee.exponent)
     one = "minor unit" if own is None else own.symbol
@@ -203,10 +203,10 @@ def _offer(opened: Session, account: AccountId, payee: Introduction, route: Rout
         ("relayer", route.agent),
         ("payee gets", gets),
         ("rate", f"1 {one} = {rate.normalize():f} {payee.symbol}"),
-        ("fee", opened.written_for(route.fee, account)),
+        ("fee", opened.format_for(route.fee, account)),
         ("total", price),
-        ("arrival", f"usually within {_span(route.arrival_ms / 1_000)}"),
-        ("on hold", f"at most {_span(route.held_s)}, if the relayer does nothing"),
+        ("arrival", f"usually within {_format_duration(route.arrival_ms / 1_000)}"),
+        ("on hold", f"at most {_format_duration(route.held_s)}, if the relayer does nothing"),
     ]
     data = {
         "agent": route.agent,
@@ -229,20 +229,20 @@ def _has_misleading_symbol(opened: Session, payee: Introduction, route: Route) -
     This can mislead the payer, because the payee chooses the symbol and decimals in its
     introduction.
     """
-    offer, own = route.offer, opened.measure(route.offer.from_unit)
+    offer, own = route.offer, opened.unit_format(route.offer.from_unit)
     if own is None or own.symbol.casefold() != payee.symbol.casefold():
         return False
     return bool(offer.pays * 10**payee.exponent > offer.gets * 10**own.exponent)
 
 
-def _span(seconds: float) -> str:
+def _format_duration(seconds: float) -> str:
     for name, length_s in (("days", _DAY_S), ("hours", 3_600), ("minutes", 60)):
         if seconds >= 2 * length_s:
             return f"{-(-seconds * 10 // length_s) / 10:g} {name}"
     return f"{seconds:g} s"
 
 
-def _confirm(options: Options, opened: Session, offer: Report) -> None:
+def _confirm_offer(options: Options, opened: Session, offer: Report) -> None:
     """Prints the relayer's offer and, in an interactive session, asks for confirmation.
 
     Raises `typer.Abort` if the user declines.
@@ -253,13 +253,13 @@ def _confirm(options: Options, opened: Session, offer: Report) -> None:
         typer.confirm("Pay?", abort=True, err=True)
 
 
-def _note(options: Options, text: str) -> None:
+def _print_note(options: Options, text: str) -> None:
     if not options.as_json:
         typer.echo(for_terminal(text), err=True)
 
 
 @contextmanager
-def _advising(account: str) -> Iterator[None]:
+def _with_error_advice(account: str) -> Iterator[None]:
     try:
         yield
     except (PaymentUnderWay, PaymentUnproved) as error:
@@ -268,7 +268,9 @@ def _advising(account: str) -> Iterator[None]:
         raise
 
 
-def _paid(opened: Session, paid: BridgedPayment, out: Path | None, name: str = "") -> Report:
+def _payment_report(
+    opened: Session, paid: BridgedPayment, out: Path | None, name: str = ""
+) -> Report:
     """Builds the report for a completed payment, saving receipts if `out` is set."""
     crossing, known = (
         check_crossing(paid.capture, paid.transfer),
@@ -281,7 +283,11 @@ def _paid(opened: Session, paid: BridgedPayment, out: Path | None, name: str = "
             if (known.get(each).ledger_id, known.get(each).account) == (there, crossing.payee):
                 name = each
                 break
-    gets = writer(known.get(name))(paid.amount) if name else opened.written(paid.amount, None)
+    gets = (
+        amount_formatter(known.get(name))(paid.amount)
+        if name
+        else opened.format_amount(paid.amount, None)
+    )
     ledger_name = name.partition("@")[2] or there.hex()[:8]
     data: dict[str, Any] = {
         "hold": paid.hold.hex(),
@@ -299,15 +305,15 @@ def _paid(opened: Session, paid: BridgedPayment, out: Path | None, name: str = "
         ("transfer", paid.transfer, ledger_name),
     ):
         file = f"{receipt.sequence}{at and '@'}{at}.tlog-proof"
-        path, said = (None, "") if out is None else _written(out / file, receipt)
+        path, said = (None, "") if out is None else _save_receipt(out / file, receipt)
         data[part] = {"sequence": receipt.sequence, "file": path}
         facts.append((part, f"record {receipt.sequence} {f'on {at}' if at else 'here'}{said}"))
-    price = opened.written_for(paid.price, crossing.payer)
+    price = opened.format_for(paid.price, crossing.payer)
     payer, payee = opened.book.account_name(crossing.payer), name or crossing.payee.hex()
     return Report(data, f"Paid {gets} to {payee}, for {price} from {payer}.", facts)
 
 
-def _written(path: Path, receipt: SignedReceipt) -> tuple[str | None, str]:
+def _save_receipt(path: Path, receipt: SignedReceipt) -> tuple[str | None, str]:
     """Saves a receipt and returns its path (None on failure) and a note for the user.
 
     Does not raise, because a write error must not look like a failed payment.

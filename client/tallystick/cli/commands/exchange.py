@@ -51,8 +51,8 @@ def exchange(
         )
         posted = read_back(opened.client, receipt)
         steps = posted.record.amount if isinstance(posted.record, Transfer) else parsed.steps
-        output = posted.moved(Cause.EXCHANGE) or output
-        paid, got = opened.written_for(steps, debit), opened.written_for(output, receiving)
+        output = posted.sum_effects(Cause.EXCHANGE) or output
+        paid, got = opened.format_for(steps, debit), opened.format_for(output, receiving)
         sides = [opened.book.account_name(each) for each in (debit, receiving)]
     options.posted(
         receipt,

@@ -19,17 +19,17 @@ from tallystick.cli.support.report_period import (
     RebuildOption,
     ToOption,
     ZoneOption,
-    accounts_of,
-    exported_of,
+    iter_exports,
     names_of_grants,
-    owner_of,
-    period_of,
-    projection,
-    texts_of,
+    open_projection,
+    owner_selector,
+    parse_period,
+    resolve_accounts,
+    resolve_name_ids,
 )
 from tallystick.cli.support.session import Session
 from tallystick.errors import ConfigurationError, InvalidArgument
-from tallystick.reading.price_comparison import SOLD_AS, RegisteredName, providers_of
+from tallystick.reading.price_comparison import SOLD_AS, RegisteredName, provider_names
 from tallystick.statements import finops_focus_export
 from tallystick.statements.posting import Posting
 from tallystick.statements.projection_sync import compare
@@ -115,17 +115,17 @@ def export(
     Writes postings.csv, unit=U/date=D/ACCOUNT.parquet, focus-1.2.csv or invoice.csv. The usage
     behind the charges goes to usage.csv, or to Parquet partitions in _usage.
     """
-    period = period_of(start, end, zone)
-    with options.session(owner=owner_of(account, principal)) as opened:
-        accounts = accounts_of(opened, account, principal, period)
-        with projection(opened, accounts, rebuild=rebuild) as kept:
+    period = parse_period(start, end, zone)
+    with options.session(owner=owner_selector(account, principal)) as opened:
+        accounts = resolve_accounts(opened, account, principal, period)
+        with open_projection(opened, accounts, rebuild=rebuild) as kept:
             compared = compare(opened.client, kept, accounts)
             if compared.differing:
                 raise CommandFailed(
                     "The local history cache does not match the ledger; nothing was written.",
                     advice="Rebuild it with --rebuild.",
                 )
-            job = _Job(opened, kept, accounts, period, out, reader, overwrite=overwrite)
+            job = _ExportJob(opened, kept, accounts, period, out, reader, overwrite=overwrite)
             try:
                 with kept.snapshot():
                     count, usage_count = job.write(kind, service, is_daily=daily)
@@ -142,7 +142,7 @@ def export(
 
 
 @dataclass(frozen=True, slots=True)
-class _Job:
+class _ExportJob:
     opened: Session
     kept: Projection
     accounts: list[AccountId]
@@ -157,7 +157,7 @@ class _Job:
         """
         exported = list(self._exported())
         grants = names_of_grants(self.opened, self.kept, self.accounts, self.period)
-        names = _names(self.opened, grants)
+        names = _load_names(self.opened, grants)
         zone, reader = self.period.zone, self.reader
         if kind is Format.PARQUET:
             period = self.period.from_ns, self.period.to_ns
@@ -185,7 +185,7 @@ class _Job:
                 lambda principal: owner_name(PrincipalId(principal)),
                 names.name,
                 service,
-                provider_name=_Providers(self.opened, names).name,
+                provider_name=_ProviderNames(self.opened, names).name,
                 zone=zone,
                 is_daily=is_daily,
                 reader=reader,
@@ -193,7 +193,7 @@ class _Job:
             return count, 0
 
     def _exported(self) -> Iterator[Exported]:
-        return exported_of(self.opened, self.kept, self.accounts, self.period)
+        return iter_exports(self.opened, self.kept, self.accounts, self.period)
 
     def _require_free(self, paths: list[Path]) -> None:
         """Raises `InvalidArgument` if a file exists and may not be overwritten.
@@ -256,12 +256,12 @@ class _Job:
         return " These accounts paid by transfers only, which carry no usage details."
 
 
-def _names(opened: Session, grants: Mapping[AccountId, str]) -> Names:
+def _load_names(opened: Session, grants: Mapping[AccountId, str]) -> Names:
     texts: dict[bytes, str] = {}
 
     def text(name: bytes) -> str:
         if name not in texts:
-            texts.update(texts_of(opened, [name]))
+            texts.update(resolve_name_ids(opened, [name]))
         return texts[name]
 
     accounts = {entry.id: name for name, entry in reversed(opened.book.accounts.items())}
@@ -276,7 +276,7 @@ def _names(opened: Session, grants: Mapping[AccountId, str]) -> Names:
     return Names(account, principal, text)
 
 
-class _Providers:
+class _ProviderNames:
     """Resolves and caches the provider name for each posting."""
 
     def __init__(self, opened: Session, names: Names) -> None:
@@ -293,14 +293,14 @@ class _Providers:
         """
         card, account = posting.card, posting.counterparty
         if card and card not in self._by_card:
-            self._by_card[card] = self._of_card(CardId(card))
+            self._by_card[card] = self._card_provider(CardId(card))
         found = self._by_card.get(card, "")
         if found and self._by_account.setdefault(account, found) != found:
             self._by_account[account] = ""  # the account sells under several names
         found = found or self._by_account.get(account, "")
         return found or self._names.account(account)
 
-    def _of_card(self, card: CardId) -> str:
+    def _card_provider(self, card: CardId) -> str:
         (row,) = self._opened.client.cards.get([card])
         if row is None:  # priced by a quote
             return ""
@@ -309,5 +309,5 @@ class _Providers:
             self._registered = client.names(NameKind.PROVIDER) + client.names(
                 NameKind.METER, SOLD_AS
             )
-        texts = providers_of(row, self._registered)
+        texts = provider_names(row, self._registered)
         return texts[0] if len(texts) == 1 else ""

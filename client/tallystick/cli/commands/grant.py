@@ -15,7 +15,7 @@ from tallystick.building.draft import build
 from tallystick.building.references import reference_number, resolve_idempotency_key
 from tallystick.cli.support.amounts import AmountCommand
 from tallystick.cli.support.formatting import counted
-from tallystick.cli.support.ids import id_of
+from tallystick.cli.support.ids import parse_id
 from tallystick.cli.support.options import (
     MAX_DAYS,
     AmountArgument,
@@ -25,9 +25,16 @@ from tallystick.cli.support.options import (
     ReferenceOption,
     UniqueOption,
 )
-from tallystick.cli.support.output import CommandFailed, Report, Table, age, fields_of, steps_of
+from tallystick.cli.support.output import (
+    CommandFailed,
+    Report,
+    Table,
+    format_age,
+    json_amounts,
+    json_fields,
+)
 from tallystick.cli.support.posted_records import read_back
-from tallystick.cli.support.report_period import RebuildOption, projection
+from tallystick.cli.support.report_period import RebuildOption, open_projection
 from tallystick.cli.support.session import Session
 from tallystick.cli.support.sponsored_grants import sponsored_grants
 from tallystick.errors import InvalidArgument
@@ -117,14 +124,14 @@ def make(
             party,
             parsed.steps,
             ends_in_s=days * _DAY_S,
-            ratio=_ratio(ratio),
-            cap=opened.amount_beside("--cap", cap, parsed, account).steps if cap else 0,
+            ratio=_parse_ratio(ratio),
+            cap=opened.parse_option_amount("--cap", cap, parsed, account).steps if cap else 0,
             priority=priority,
             providers=lists[0],
             models=lists[1],
             regions=lists[2],
             registrar=opened.book.principal(registrar) if registrar else PrincipalId(NO_ID),
-            exclusivity=id_of("key", exclusivity) if exclusivity else NO_ID,
+            exclusivity=parse_id("key", exclusivity) if exclusivity else NO_ID,
             reference=reference,
             unique=unique,
         )
@@ -151,7 +158,7 @@ def _set_aside(
 
     `amounts` is the grant's amount and its per-charge cap (0 for no cap).
     """
-    amount, cap = (opened.written_for(steps, pool) for steps in amounts)
+    amount, cap = (opened.format_for(steps, pool) for steps in amounts)
     party = opened.book.principal_name(grantee)
     did = f"Set {amount} of {opened.book.account_name(pool)} aside for {party}"
     return f"{did}, at most {cap} per charge" if amounts[1] else did
@@ -163,13 +170,13 @@ def claw_back(options: Options, grant: _Grant) -> None:
 
     Funds needed by open holds stay reserved. Requires the sponsor's or the grantee's key.
     """
-    grant_id = GrantId(id_of("grant", grant))
-    with options.session(sends=True, owner=partial(_sponsors, grant_id)) as opened:
+    grant_id = GrantId(parse_id("grant", grant))
+    with options.session(sends=True, owner=partial(_is_sponsor, grant_id)) as opened:
         receipt = opened.client.grants.claw_back(grant_id)
     options.posted(receipt, f"Ended grant {grant_id.hex()}", grant=grant_id)
 
 
-def _sponsors(grant: GrantId, opened: Session, signer: Signer) -> bool:
+def _is_sponsor(grant: GrantId, opened: Session, signer: Signer) -> bool:
     states = opened.client.grants(signer.principal, signer=signer)
     return any(each.grant == grant and each.sponsor == signer.principal for each in states)
 
@@ -188,11 +195,11 @@ def renew(
 
     Requires the sponsor's OWNER key.
     """
-    grant_id = GrantId(id_of("grant", grant))
-    with options.session(sends=True, owner=partial(_sponsors, grant_id)) as opened:
+    grant_id = GrantId(parse_id("grant", grant))
+    with options.session(sends=True, owner=partial(_is_sponsor, grant_id)) as opened:
         now_ns = time.time_ns()
         # Not a pruned one: the idempotency key of an earlier renewal may be gone too.
-        old = _of_sponsor(opened, None, [grant_id], now_ns - CORRECTION_WINDOW_NS)[0].terms
+        old = _sponsor_grants(opened, None, [grant_id], now_ns - CORRECTION_WINDOW_NS)[0].terms
         if old.status is GrantStatus.CLAWED_BACK:
             raise InvalidArgument(
                 f"The grant {grant_id.hex()} was ended or renewed.",
@@ -229,24 +236,24 @@ def list_grants(
                 state.terms.grant.hex(),
                 names.get(state.sponsor, state.sponsor.hex()),
                 names.get(state.terms.grantee, state.terms.grantee.hex()),
-                opened.written(state.terms.amount, state.account.unit),
-                opened.written(state.left, state.account.unit),
-                opened.written(state.held, state.account.unit),
+                opened.format_amount(state.terms.amount, state.account.unit),
+                opened.format_amount(state.left, state.account.unit),
+                opened.format_amount(state.held, state.account.unit),
                 str(_share(state)),
-                _status(state, now_ns),
+                _status_label(state, now_ns),
             )
             for state in listed
         ]
     data = [
         {
-            **fields_of(state.terms, "grant pool=pool_account"),
+            **json_fields(state.terms, "grant pool=pool_account"),
             "sponsor": state.sponsor.hex(),
             "grantee": state.terms.grantee.hex(),
             "amount": str(state.terms.amount),
-            **steps_of(state, "left held"),
+            **json_amounts(state, "left held"),
             "ratio": str(_share(state)),
             "cap": str(state.terms.cap),
-            **fields_of(state.terms, "priority status expires_at_ns"),
+            **json_fields(state.terms, "priority status expires_at_ns"),
         }
         for state in listed
     ]
@@ -300,12 +307,12 @@ def report(
     """
     with options.session() as opened:
         sponsor = opened.book.principal(principal) if principal else None
-        listed = _of_sponsor(
-            opened, sponsor, [GrantId(id_of("grant", text)) for text in grants or ()]
+        listed = _sponsor_grants(
+            opened, sponsor, [GrantId(parse_id("grant", text)) for text in grants or ()]
         )
         further = [opened.book.account(name) for name in account or ()]
         own = [grant_account(each.terms.grant) for each in listed]
-        with projection(opened, own + further, rebuild=rebuild) as kept:
+        with open_projection(opened, own + further, rebuild=rebuild) as kept:
             found = gather(opened.client, kept, listed, further)
         _print_reports(opened, found, as_json=options.as_json)
         if not found.is_right:
@@ -315,7 +322,7 @@ def report(
             )
 
 
-def _of_sponsor(
+def _sponsor_grants(
     opened: Session, sponsor: PrincipalId | None, wanted: list[GrantId], from_ns: int = 0
 ) -> list[GrantState]:
     principal = opened.client.principal if sponsor is None else sponsor
@@ -360,7 +367,7 @@ def _report_rows(
 
     def row(what: str, who: str, amount: int, count: int | None = None) -> tuple[str, ...]:
         counted = "" if count is None else str(count)
-        return (grant, what, who, counted, opened.written(amount, unit))
+        return (grant, what, who, counted, opened.format_amount(amount, unit))
 
     yield row("set aside for", names.get(grantee, grantee.hex()), each.grant.terms.amount)
     for paid in each.paid:
@@ -381,10 +388,10 @@ def _share(state: GrantState) -> Decimal:
     return Decimal(state.terms.ratio) / RATIO_UNITS
 
 
-def _status(state: GrantState, now_ns: int) -> str:
+def _status_label(state: GrantState, now_ns: int) -> str:
     if not state.terms.is_open:
         return state.terms.status.name.lower().replace("_", " ")
-    return age(state.terms.expires_at_ns - now_ns)
+    return format_age(state.terms.expires_at_ns - now_ns)
 
 
 @list_app.callback()
@@ -420,16 +427,16 @@ def state(options: Options, first: _Party, second: _Party) -> None:
 
     Grants that name you as their registrar do not cover charges between the two.
     """
-    _relate(options, first, second, related=True)
+    _submit_relation(options, first, second, related=True)
 
 
 @relation_app.command("end")
 def end(options: Options, first: _Party, second: _Party) -> None:
     """Declare that two principals are no longer related parties."""
-    _relate(options, first, second, related=False)
+    _submit_relation(options, first, second, related=False)
 
 
-def _relate(options: Options, first: str, second: str, *, related: bool) -> None:
+def _submit_relation(options: Options, first: str, second: str, *, related: bool) -> None:
     with options.session(sends=True) as opened:
         pair = [opened.book.principal(party) for party in (first, second)]
         receipt = opened.client.grants.relate(pair[0], pair[1], related=related)
@@ -438,10 +445,10 @@ def _relate(options: Options, first: str, second: str, *, related: bool) -> None
 
 
 def _list(text: str) -> ListId:
-    return ListId(id_of("list", text) if text else NO_ID)
+    return ListId(parse_id("list", text) if text else NO_ID)
 
 
-def _ratio(text: str) -> Decimal:
+def _parse_ratio(text: str) -> Decimal:
     try:
         ratio = Decimal(text)
     except InvalidOperation:

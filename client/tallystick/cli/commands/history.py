@@ -25,14 +25,14 @@ from tallystick.cli.support.record_descriptions import (
     ESTIMATE,
     Names,
     Phrase,
-    effect_phrase_to,
-    grounds,
+    effect_phrase_for,
+    format_reason,
     is_estimate,
+    mark_rejected,
     record_phrase_to,
-    refused,
 )
-from tallystick.cli.support.record_fields import RawOption, plain_effect, plain_fields, text_of
-from tallystick.cli.support.report_period import ZoneOption, period_of
+from tallystick.cli.support.record_fields import RawOption, effect_json, format_fields, record_json
+from tallystick.cli.support.report_period import ZoneOption, parse_period
 from tallystick.cli.support.session import Session
 from tallystick.errors import InvalidArgument
 from tallystick.limits import MAX_PAGE_RECORDS
@@ -104,15 +104,15 @@ def history(
     Requires a key of the account's owner or of an auditor. Amounts with a + or - sign changed the
     balance. With `--follow --json`, each line is one JSON object.
     """
-    period = period_of(since, until, zone)
-    matches = partial(_has_reference, None if reference is None else _numbers(reference))
+    period = parse_period(since, until, zone)
+    matches = partial(_has_reference, None if reference is None else _reference_numbers(reference))
     with options.session(owner=account) as opened:
         account_id = opened.book.account(account)
         other = opened.book.account(counterparty) if counterparty else None
         wanted = HistoryFilter(
-            tuple(_named(Kind, name, "kind") for name in kind or ()),
-            _named(Outcome, outcome, "outcome"),
-            _named(Code, code, "code") if code else None,
+            tuple(_parse_enum(Kind, name, "kind") for name in kind or ()),
+            _parse_enum(Outcome, outcome, "outcome"),
+            _parse_enum(Code, code, "code") if code else None,
             other,
             period.from_ns,
             period.to_ns if until else 0,
@@ -120,7 +120,7 @@ def history(
         names = Names.of(opened)
         writer = RecordWriter(account_id, names, period.zone, is_raw=raw, bills=Bills(opened))
         if follow:
-            _follow(opened, writer, wanted, matches, as_json=options.as_json)
+            _follow_history(opened, writer, wanted, matches, as_json=options.as_json)
             return
         found = opened.client.history(
             account_id,
@@ -142,7 +142,7 @@ def history(
         )
 
 
-def _numbers(reference: str) -> set[int]:
+def _reference_numbers(reference: str) -> set[int]:
     """Returns a reference's number, and for a hold ID also the reference that a relayer uses."""
     numbers = {reference_number(reference)}
     if re.fullmatch("[0-9a-f]{32}", reference):
@@ -154,7 +154,7 @@ def _has_reference(numbers: set[int] | None, entry: HistoryRecord) -> bool:
     return numbers is None or getattr(readable_record(entry), "reference", None) in numbers
 
 
-def _follow(
+def _follow_history(
     opened: Session,
     writer: "RecordWriter",
     wanted: HistoryFilter,
@@ -170,7 +170,7 @@ def _follow(
             writer.table([record]).print_lines()
 
 
-def _named(kinds: Any, name: str, what: str) -> Any:  # noqa: ANN401 - a member of the enum given
+def _parse_enum(kinds: Any, name: str, what: str) -> Any:  # noqa: ANN401 - a member of the enum given
     try:
         return kinds[name.upper().replace("-", "_")]
     except KeyError:
@@ -187,25 +187,25 @@ def entry_data(record: HistoryRecord) -> dict[str, Any]:
         "timestamp_ns": record.timestamp_ns,
         "envelope_id": None if record.envelope_id is None else record.envelope_id.hex(),
         "signer": None if record.signer is None else record.signer.hex(),
-        "kind": _kind(record),
+        "kind": _kind_name(record),
         "code": record.code.name,
         "hold_expired": record.hold_expired,
-        "fields": _fields(record),
+        "fields": _record_fields(record),
         "estimated": is_estimate(readable_record(record)),
-        "effects": [plain_effect(effect) for effect in record.effects],
+        "effects": [effect_json(effect) for effect in record.effects],
     }
 
 
-def _kind(record: HistoryRecord) -> str | None:
+def _kind_name(record: HistoryRecord) -> str | None:
     kind = record.kind
     if kind is None:
         return None
     return kind.name if isinstance(kind, Kind) else f"{kind:#06x}"
 
 
-def _fields(record: HistoryRecord) -> dict[str, Any]:
+def _record_fields(record: HistoryRecord) -> dict[str, Any]:
     try:
-        return plain_fields(record.record)
+        return record_json(record.record)
     except LedgerError as error:
         return {"unreadable": str(error)}
 
@@ -244,7 +244,7 @@ class RecordWriter:
                 _RAW_COLUMNS, [row for each in records for row in _raw_rows(each, self.zone)]
             )
         if self.bills is not None:
-            self.bills.learn_from_history(self.account, records)
+            self.bills.load_terms_from_history(self.account, records)
         shown: list[tuple[str, ...]] = []
         piped: list[tuple[str, ...]] = []
         for record in records:
@@ -273,12 +273,12 @@ class RecordWriter:
         """
         effects = record.effects
         if record.data:
-            phrase = self._phrase(record)
+            phrase = self._describe(record)
             is_movement = record.kind in OF_RECORDS
             is_pinned = any(effect.cause is Cause.PIN for effect in effects)
             is_for_people = not effects or not record.ok or (is_movement and not is_pinned)
-            yield _Line(_kind(record) or "", record.code.name, phrase, is_for_people)
-        why = grounds(record.record, self.names) if record.ok and record.data else ""
+            yield _Line(_kind_name(record) or "", record.code.name, phrase, is_for_people)
+        why = format_reason(record.record, self.names) if record.ok and record.data else ""
         bill = ""
         if self.bills is not None and record.ok:
             bill = self.bills.describe(readable_record(record), record.timestamp_ns)
@@ -287,10 +287,10 @@ class RecordWriter:
             charge = (f"for {bill}" if bill else "", estimate) if effect.cause in _CHARGING else ()
             reasons = (*charge, why)
             more = ", ".join(filter(None, reasons))
-            phrase = replace(effect_phrase_to(self.account, effect, self.names), more=more)
+            phrase = replace(effect_phrase_for(self.account, effect, self.names), more=more)
             yield _Line("effect", effect.cause.name, phrase)
 
-    def _phrase(self, record: HistoryRecord) -> Phrase:
+    def _describe(self, record: HistoryRecord) -> Phrase:
         try:
             decoded = record.record
         except LedgerError as error:
@@ -298,12 +298,18 @@ class RecordWriter:
         phrase = (
             Phrase("") if decoded is None else record_phrase_to(self.account, decoded, self.names)
         )
-        return phrase if record.ok else refused(phrase, record.code)
+        return phrase if record.ok else mark_rejected(phrase, record.code)
 
 
 def _raw_rows(record: HistoryRecord, zone: tzinfo) -> Iterator[tuple[str, ...]]:
     number, time = str(record.sequence), format_instant(record.timestamp_ns, zone)
     if record.data:
-        yield (number, time, _kind(record) or "", record.code.name, text_of(_fields(record)))
+        yield (
+            number,
+            time,
+            _kind_name(record) or "",
+            record.code.name,
+            format_fields(_record_fields(record)),
+        )
     for effect in record.effects:
-        yield (number, time, "effect", effect.cause.name, text_of(plain_effect(effect)))
+        yield (number, time, "effect", effect.cause.name, format_fields(effect_json(effect)))

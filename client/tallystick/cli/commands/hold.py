@@ -11,7 +11,7 @@ from tallystick.building.references import resolve_idempotency_key
 from tallystick.cli.commands.card import read_card
 from tallystick.cli.support.amounts import AmountCommand, ParsedAmount
 from tallystick.cli.support.formatting import counted
-from tallystick.cli.support.ids import id_of
+from tallystick.cli.support.ids import parse_id
 from tallystick.cli.support.options import (
     MAX_SECONDS,
     AmountArgument,
@@ -22,8 +22,14 @@ from tallystick.cli.support.options import (
     UniqueOption,
     receipt_data,
 )
-from tallystick.cli.support.output import CommandFailed, Table, age, fields_of, steps_of
-from tallystick.cli.support.posted_records import afterwards
+from tallystick.cli.support.output import (
+    CommandFailed,
+    Table,
+    format_age,
+    json_amounts,
+    json_fields,
+)
+from tallystick.cli.support.posted_records import try_read
 from tallystick.cli.support.price_options import (
     USED_OPTION,
     AnswerOption,
@@ -37,8 +43,8 @@ from tallystick.cli.support.price_options import (
     read_used,
 )
 from tallystick.cli.support.record_descriptions import Names
-from tallystick.cli.support.record_fields import plain_fields
-from tallystick.cli.support.session import Owns, Session, side_of
+from tallystick.cli.support.record_fields import record_json
+from tallystick.cli.support.session import Owns, Session, party_matcher
 from tallystick.errors import InvalidArgument
 from tallystick.holding.blocking_hold import BlockingHold
 from tallystick.off_ledger.quotes import Quote
@@ -67,7 +73,7 @@ class Overrun(StrEnum):
 
 
 @dataclass(frozen=True, slots=True)
-class _Bound:
+class _PricingOptions:
     """The `reserve` options that bind a hold to a rate card or quote."""
 
     model: str
@@ -84,14 +90,14 @@ class _Bound:
             InvalidArgument: A name is not on the card, or an unpriced hold has an overrun policy.
         """
         if quote is not None:
-            return self.by_quote(quote)
+            return self.quote_terms(quote)
         if card or self.model:
-            return self.by_card(read_card(opened, card))
+            return self.card_terms(read_card(opened, card))
         if self.overrun is not records.Overrun.REJECT:
             raise InvalidArgument("--overrun requires --card or --quote.")
         return None
 
-    def by_card(self, card: ListedCard) -> records.CardTerms:
+    def card_terms(self, card: ListedCard) -> records.CardTerms:
         return card.terms(
             card.model(self.model),
             tiers=self.tiers,
@@ -101,14 +107,14 @@ class _Bound:
             debt_limit=self.debt_limit,
         )
 
-    def by_quote(self, quote: Quote) -> records.CardTerms:
+    def quote_terms(self, quote: Quote) -> records.CardTerms:
         """Builds a hold's pricing terms from a quote. Model, tiers and regions must be given as
         IDs.
         """
         return quote.terms(
-            NameId(id_of("model", self.model)),
-            tiers=[NameId(id_of("tier", each)) for each in self.tiers],
-            regions=[NameId(id_of("region", each)) for each in self.regions],
+            NameId(parse_id("model", self.model)),
+            tiers=[NameId(parse_id("tier", each)) for each in self.tiers],
+            regions=[NameId(parse_id("region", each)) for each in self.regions],
             end_user=self.end_user,
             overrun=self.overrun,
             debt_limit=self.debt_limit,
@@ -212,11 +218,11 @@ def reserve(
         debit, credit = opened.book.account(payer), opened.book.account(payee)
         own = credit if mandate else debit  # the signer cannot read the other side's account
         parsed = opened.amount(amount, own)
-        bound = _Bound(
+        bound = _PricingOptions(
             model,
             tier or [],
             region or [],
-            id_of("tag", end_user) if end_user else NO_ID,
+            parse_id("tag", end_user) if end_user else NO_ID,
             records.Overrun[overrun.name],
             _debt_limit(opened, overrun, debt_limit, parsed, debit),
         )
@@ -230,11 +236,11 @@ def reserve(
             unique=unique,
             terms=terms,
             quote=quoted,
-            mandate=MandateId(id_of("mandate", mandate) if mandate else NO_ID),
+            mandate=MandateId(parse_id("mandate", mandate) if mandate else NO_ID),
         )
         maximum = _maximum(opened, hold.id, parsed.steps)
         names = [opened.book.account_name(each) for each in (debit, credit)]
-        did = f"{names[1]} may capture up to {opened.written_for(maximum, own)} of {names[0]}"
+        did = f"{names[1]} may capture up to {opened.format_for(maximum, own)} of {names[0]}"
     data = _reserved_data(hold, (debit, credit), maximum, terms)
     summary = f"{did} within {seconds:g} s."
     options.report(data, summary, [("hold", hold.id.hex())])
@@ -280,16 +286,18 @@ def extend(
     ] = False,
 ) -> None:
     """Increase a hold by AMOUNT, extend its expiry, or both. Requires the payer's key."""
-    hold_id = _hold_id(hold)
-    with options.session(sends=True, owner=_side_of(hold_id, of_payer=not under_mandate)) as opened:
-        row = _row(opened, hold_id)
+    hold_id = _parse_hold_id(hold)
+    with options.session(
+        sends=True, owner=_party_matcher(hold_id, of_payer=not under_mandate)
+    ) as opened:
+        row = _fetch_hold(opened, hold_id)
         own = row.payee_account if under_mandate else row.payer_account
         steps = opened.amount(amount, own).steps if amount else 0
         receipt = opened.client.holds.extend(
             hold_id, steps, expires_in_s=seconds, under_mandate=under_mandate
         )
-        row = _row_after(opened, hold_id) or replace(row, maximum=Amount(row.maximum + steps))
-        written = opened.written_for(row.maximum, own)
+        row = _refetch_hold(opened, hold_id) or replace(row, maximum=Amount(row.maximum + steps))
+        written = opened.format_for(row.maximum, own)
     options.signed(
         receipt,
         f"Up to {written} may be captured from hold {hold_id.hex()}.",
@@ -333,7 +341,7 @@ def capture(
     --usage or --answer, and the card determines the cost. For a hold with a quote, pass AMOUNT and
     --used, which must agree.
     """
-    hold_id = _hold_id(hold)
+    hold_id = _parse_hold_id(hold)
     if used and not amount:
         raise InvalidArgument(
             "--used requires AMOUNT.", advice="Pass the cost of the usage as AMOUNT."
@@ -342,8 +350,8 @@ def capture(
     if bool(amount) == (bool(usage) or answer is not None):
         raise InvalidArgument("Pass exactly one of AMOUNT, --usage and --answer.")
     notes: list[str] = []
-    with options.session(sends=True, owner=_side_of(hold_id, of_payer=False)) as opened:
-        row = _row(opened, hold_id)
+    with options.session(sends=True, owner=_party_matcher(hold_id, of_payer=False)) as opened:
+        row = _fetch_hold(opened, hold_id)
         to, final = _destination(opened, row) if delivered else None, final or bool(delivered)
         if amount:
             billed = opened.amount(amount, row.payee_account).steps
@@ -361,7 +369,7 @@ def capture(
                 final=final,
             )
             billed, receipt = by_card.amount, by_card.receipt
-        charged = _Charged.of(opened, row, billed)
+        charged = _CaptureResult.of(opened, row, billed)
         summary = charged.summary(opened, final=final)
     options.signed(
         receipt,
@@ -376,7 +384,7 @@ def capture(
 
 
 @dataclass(frozen=True, slots=True)
-class _Charged:
+class _CaptureResult:
     """A hold's state after a capture, with the total charged and the amount left owing as a
     claim.
     """
@@ -386,24 +394,24 @@ class _Charged:
     claimed: int
 
     @classmethod
-    def of(cls, opened: Session, before: HoldRow, billed: int) -> "_Charged":
+    def of(cls, opened: Session, before: HoldRow, billed: int) -> "_CaptureResult":
         """Reads a hold's state after a capture, or uses the amount `billed` if the hold cannot be
         read.
         """
-        row = _row_after(opened, before.hold)
+        row = _refetch_hold(opened, before.hold)
         if row is None:
             return cls(replace(before, captured=Amount(min(billed, before.maximum))), billed, 0)
-        beyond = afterwards(lambda: _beyond(opened, row), 0)
-        claimed = afterwards(lambda: _claimed(opened, row), 0) if beyond else 0
+        beyond = try_read(lambda: _overrun_amount(opened, row), 0)
+        claimed = try_read(lambda: _claimed_amount(opened, row), 0) if beyond else 0
         return cls(row, row.captured + beyond, claimed)
 
     def summary(self, opened: Session, *, final: bool) -> str:
         account = self.row.payee_account
-        written = opened.written_for(self.total, account)
+        written = opened.format_for(self.total, account)
         if self.claimed:
-            owed = opened.written_for(self.claimed, account)
+            owed = opened.format_for(self.claimed, account)
             return f"Charged {written} so far, of which {owed} became a claim."
-        rest = opened.written_for(self.row.rest, account)
+        rest = opened.format_for(self.row.rest, account)
         return f"Captured {written} so far; {rest} {'released' if final else 'left'}."
 
 
@@ -413,11 +421,11 @@ def release(options: Options, hold: _Hold, reason: _Reason = 0) -> None:
 
     Amounts that were already captured are not affected.
     """
-    hold_id = _hold_id(hold)
-    with options.session(sends=True, owner=_side_of(hold_id, of_payer=False)) as opened:
+    hold_id = _parse_hold_id(hold)
+    with options.session(sends=True, owner=_party_matcher(hold_id, of_payer=False)) as opened:
         receipt = opened.client.holds.release(hold_id, reason=reason)
-        row = _row_after(opened, hold_id)
-        back = "" if row is None else opened.written_for(row.rest, row.payee_account)
+        row = _refetch_hold(opened, hold_id)
+        back = "" if row is None else opened.format_for(row.rest, row.payee_account)
     options.signed(
         receipt,
         f"Released {hold_id.hex()}" + (f"; {back} returned." if back else "."),
@@ -450,10 +458,10 @@ def list_holds(
                 row.hold.hex(),
                 opened.book.account_name(row.payer_account),
                 opened.book.account_name(row.payee_account),
-                opened.written_for(row.rest, account_id),
-                opened.written_for(row.captured, account_id),
-                age(now_ns - row.created_at_ns),
-                age(row.expires_at_ns - now_ns),
+                opened.format_for(row.rest, account_id),
+                opened.format_for(row.captured, account_id),
+                format_age(now_ns - row.created_at_ns),
+                format_age(row.expires_at_ns - now_ns),
             )
             for row in rows
         ]
@@ -468,15 +476,15 @@ def list_holds(
             ]
             table_rows = [(*cells, text) for cells, text in zip(table, said, strict=True)]
             listed = Table((*columns, "to pay"), table_rows)
-        rest = opened.written_for(sum(row.rest for row in rows), account_id)
+        rest = opened.format_for(sum(row.rest for row in rows), account_id)
     data = [
         {
-            **fields_of(row, "hold payer=payer_account payee=payee_account"),
-            **steps_of(row, "maximum captured rest"),
-            **fields_of(row, "created_at_ns expires_at_ns"),
+            **json_fields(row, "hold payer=payer_account payee=payee_account"),
+            **json_amounts(row, "maximum captured rest"),
+            **json_fields(row, "created_at_ns expires_at_ns"),
             "age_s": (now_ns - row.created_at_ns) // _NS_PER_S,
             "expires_in_s": (row.expires_at_ns - now_ns) // _NS_PER_S,
-            "destination": plain_fields(destinations.get(row.hold)) or None,
+            "destination": record_json(destinations.get(row.hold)) or None,
         }
         for row in rows
     ]
@@ -493,7 +501,7 @@ def _destinations(opened: Session, rows: list[HoldRow]) -> dict[HoldId, records.
     Nodes that run an older release report no destinations.
     """
     flat = [row.hold for row in rows if row.mode is records.ReserveMode.FLAT]
-    found = afterwards(lambda: opened.client.rows.get(DestinationRow, flat), ())
+    found = try_read(lambda: opened.client.rows.get(DestinationRow, flat), ())
     return {row.hold: row.destination for row in found if row is not None}
 
 
@@ -508,13 +516,13 @@ def _destination(opened: Session, row: HoldRow) -> records.Destination:
     return destination
 
 
-def _claimed(opened: Session, row: HoldRow) -> int:
+def _claimed_amount(opened: Session, row: HoldRow) -> int:
     claim = ClaimId(row.hold)
     return next((each.amount for each in opened.client.claims() if each.claim == claim), 0)
 
 
-def _side_of(hold: HoldId, *, of_payer: bool) -> Owns:
-    return side_of(
+def _party_matcher(hold: HoldId, *, of_payer: bool) -> Owns:
+    return party_matcher(
         lambda opened, signer: opened.client.holds.get([hold], signer=signer)[0], of_payer=of_payer
     )
 
@@ -533,11 +541,11 @@ def _check_answer(opened: Session, hold: HoldId, reading: Reading | None) -> lis
     return [*reading.notes, *model_notes(reading, card.text(terms.model))]
 
 
-def _hold_id(text: str) -> HoldId:
-    return HoldId(id_of("hold", text))
+def _parse_hold_id(text: str) -> HoldId:
+    return HoldId(parse_id("hold", text))
 
 
-def _row(opened: Session, hold: HoldId) -> HoldRow:
+def _fetch_hold(opened: Session, hold: HoldId) -> HoldRow:
     (row,) = opened.client.holds.get([hold])
     if row is None:
         raise CommandFailed(
@@ -547,17 +555,17 @@ def _row(opened: Session, hold: HoldId) -> HoldRow:
     return row
 
 
-def _row_after(opened: Session, hold: HoldId) -> HoldRow | None:
+def _refetch_hold(opened: Session, hold: HoldId) -> HoldRow | None:
     """Re-reads a hold after a write. Returns None if the read fails."""
-    return afterwards(lambda: opened.client.holds.get([hold])[0], None)
+    return try_read(lambda: opened.client.holds.get([hold])[0], None)
 
 
 def _maximum(opened: Session, hold: HoldId, sent: int) -> int:
-    row = _row_after(opened, hold)
+    row = _refetch_hold(opened, hold)
     return sent if row is None else row.maximum
 
 
-def _beyond(opened: Session, row: HoldRow) -> int:
+def _overrun_amount(opened: Session, row: HoldRow) -> int:
     """Returns the amount charged in excess of the hold's maximum."""
     if row.mode is records.ReserveMode.FLAT:
         return 0
@@ -572,4 +580,4 @@ def _debt_limit(
         raise InvalidArgument(
             "--overrun debt and --debt-limit must be used together.", advice="Pass both or neither."
         )
-    return opened.amount_beside("--debt-limit", text, amount, debit).steps if text else 0
+    return opened.parse_option_amount("--debt-limit", text, amount, debit).steps if text else 0

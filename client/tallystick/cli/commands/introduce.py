@@ -9,7 +9,7 @@ from tallystick import limits
 from tallystick.cli.support.address_book import ReplaceOption
 from tallystick.cli.support.formatting import counted
 from tallystick.cli.support.options import Options
-from tallystick.cli.support.output import Report, Table, fields_of
+from tallystick.cli.support.output import Report, Table, json_fields
 from tallystick.cross_ledger.address_book import RemoteAddressBook
 from tallystick.cross_ledger.introductions import Introduction
 from tallystick.errors import InvalidArgument
@@ -47,17 +47,17 @@ def introduce(
         if file is None:
             if name or replace:
                 raise InvalidArgument("Missing introduction file: --as and --replace require one.")
-            options.print(_listing(RemoteAddressBook(opened.directory)))
+            options.print(_list_report(RemoteAddressBook(opened.directory)))
             return
         text = read_text(file, max_bytes=limits.MAX_INTRODUCTION_BYTES, error_type=InvalidArgument)
         read = Introduction.parse(text)
         name = opened.client.bridges.introduce(read, name, replace=replace)
     role = "" if "@" in name else (" as a relayer, which you trust with the funds that it forwards")
     summary = f"Added {name}{role}. Compare the fingerprint with its owner's before you pay."
-    options.print(report_of(read, summary, name=name))
+    options.print(introduction_report(read, summary, name=name))
 
 
-def report_of(introduction: Introduction, summary: str, **more: str) -> Report:
+def introduction_report(introduction: Introduction, summary: str, **more: str) -> Report:
     """Builds a report that shows an introduction's fields and fingerprint."""
     facts = [
         ("ledger", f"{introduction.genesis.origin}  {introduction.ledger_id.hex()}"),
@@ -67,23 +67,23 @@ def report_of(introduction: Introduction, summary: str, **more: str) -> Report:
         ("key", introduction.key.hex()),
         ("fingerprint", introduction.fingerprint),
     ]
-    return Report(_data(introduction) | more, summary, facts)
+    return Report(_introduction_json(introduction) | more, summary, facts)
 
 
-def _data(introduction: Introduction) -> dict[str, Any]:
+def _introduction_json(introduction: Introduction) -> dict[str, Any]:
     names = "ledger=ledger_id account unit symbol exponent url key fingerprint"
-    return fields_of(introduction, names) | {"origin": introduction.genesis.origin}
+    return json_fields(introduction, names) | {"origin": introduction.genesis.origin}
 
 
-def _listing(known: RemoteAddressBook) -> Report:
-    payees, agents = known.payees(), known.agents()
+def _list_report(known: RemoteAddressBook) -> Report:
+    payees, agents = known.payees(), known.relayers()
     both = (payees | agents).items()
     rows = [
         (name, each.symbol, each.genesis.origin if name in payees else each.url, each.fingerprint)
         for name, each in both
     ]
     return Report(
-        {"introductions": [_data(each) | {"name": name} for name, each in both]},
+        {"introductions": [_introduction_json(each) | {"name": name} for name, each in both]},
         f"{counted(len(payees), 'payee')} on other ledgers, {counted(len(agents), 'agent')}.",
         table=Table(("name", "unit", "where", "fingerprint"), rows),
     )

@@ -19,8 +19,8 @@ from tallystick.cli.support.options import (
     ProfileOption,
     session,
 )
-from tallystick.cli.support.output import Report, Table, fields_of
-from tallystick.cli.support.session import Owns, Session, room_for_keys
+from tallystick.cli.support.output import Report, Table, json_fields
+from tallystick.cli.support.session import Owns, Session, key_quota_warning
 from tallystick.errors import InvalidArgument
 from tallystick.keys.keyfile import (
     KeyFile,
@@ -84,7 +84,7 @@ def new(
     """Generate a key pair and save it to a file that only you can read."""
     key_file = new_key_file(os.urandom(SEED_BYTES), name or path.stem)
     write_key_file(path, key_file)
-    _report(path, key_file, "is new; keep it secret and keep a copy").print(as_json=as_json)
+    _build_report(path, key_file, "is new; keep it secret and keep a copy").print(as_json=as_json)
 
 
 @app.command()
@@ -95,15 +95,15 @@ def show(
 ) -> None:
     """Show a key file's public key and principal."""
     found = find_key(path, profile)
-    _report(found, read_key_file(found), "is usable").print(as_json=as_json)
+    _build_report(found, read_key_file(found), "is usable").print(as_json=as_json)
 
 
 @app.command(name="list")
 def list_keys(profile: ProfileOption = None, as_json: JsonOption = False) -> None:
     """List the local key files in keys/, with the names that -k accepts."""
     with session(profile, as_json=as_json) as opened:
-        held = list(keyring.held_keys(opened.directory))
-        owners = [_owner(opened, each.content) for each in held]
+        held = list(keyring.local_keys(opened.directory))
+        owners = [_owner_name(opened, each.content) for each in held]
     rows = [
         (each.name, owner or "-", each.content.key.public_key.hex())
         for each, owner in zip(held, owners, strict=True)
@@ -144,7 +144,7 @@ def registered(
         found = opened.client.keys(whose, at=at)
         names = [keyring.key_name(opened.directory, each.key) for each in found]
     rows = [
-        (name, each.scope.name.lower(), _state(each), f"record {each.registered_at}")
+        (name, each.scope.name.lower(), _status_label(each), f"record {each.registered_at}")
         for name, each in zip(names, found, strict=True)
     ]
     options.report(
@@ -190,7 +190,7 @@ def add(
         principal = opened.client.signer.principal
         # Record the principal in the key file only now that the key is registered.
         write_key_file(path, KeyFile(held.key, principal, held.name), replace=True)
-        room = room_for_keys(opened)
+        room = key_quota_warning(opened)
     public = held.key.public_key.hex()
     unsaid = [("key file", str(path))] if receipt.missing_signatures else []
     options.signed(
@@ -226,8 +226,8 @@ def revoke(
 
     Requires an OWNER key or the key itself.
     """
-    with options.session(sends=True, owner=_owner_of(which)) as opened:
-        public = keyring.key_named(opened.directory, which)
+    with options.session(sends=True, owner=_owner_matcher(which)) as opened:
+        public = keyring.resolve_key(opened.directory, which)
         whose = opened.book.principal(principal) if principal else None
         receipt = opened.client.keys.revoke(public, principal=whose)
         name = keyring.key_name(opened.directory, public)
@@ -249,9 +249,9 @@ def delegate(
 
     Requires an OWNER key.
     """
-    with options.session(sends=True, owner=_owner_of(agent)) as opened:
-        public = keyring.key_named(opened.directory, agent)
-        parent = keyring.key_named(opened.directory, under) if under else None
+    with options.session(sends=True, owner=_owner_matcher(agent)) as opened:
+        public = keyring.resolve_key(opened.directory, agent)
+        parent = keyring.resolve_key(opened.directory, under) if under else None
         receipt = opened.client.keys.delegate(public, parent)
         name = keyring.key_name(opened.directory, public)
         place = (
@@ -273,8 +273,8 @@ def kill(options: Options, agent: _Key) -> None:
 
     Requires an OWNER key or one of the key's ancestors.
     """
-    with options.session(sends=True, owner=_owner_of(agent)) as opened:
-        public = keyring.key_named(opened.directory, agent)
+    with options.session(sends=True, owner=_owner_matcher(agent)) as opened:
+        public = keyring.resolve_key(opened.directory, agent)
         receipt = opened.client.keys.kill(public)
         name = keyring.key_name(opened.directory, public)
     options.signed(receipt, f"Revoked {name} and all keys under it.", key=public)
@@ -334,7 +334,7 @@ def recovery(
     if row is None:
         options.report({"recovery": None}, "No key recovery is pending.")
         return
-    data = fields_of(row, "principal public_key=key recovery_key begun_at due_ns")
+    data = json_fields(row, "principal public_key=key recovery_key begun_at due_ns")
     options.report(
         {"recovery": data},
         f"A new key replaces the OWNER keys at {moment(row.due_ns)}; cancel it with `key veto`.",
@@ -359,7 +359,7 @@ def veto(
     """
     with options.session(sends=True) as opened:
         if which:
-            announced = keyring.key_named(opened.directory, which)
+            announced = keyring.resolve_key(opened.directory, which)
         else:
             row = opened.client.keys.pending_recovery(opened.client.signer.principal)
             if row is None:
@@ -373,18 +373,18 @@ def veto(
     )
 
 
-def _state(row: KeyRow) -> str:
+def _status_label(row: KeyRow) -> str:
     if row.status is KeyStatus.REVOKED:
         return f"revoked by record {row.revoked_at}"
     return f"until {moment(row.until_ns)}" if row.until_ns else "active"
 
 
-def _owner_of(which: str) -> Owns:
+def _owner_matcher(which: str) -> Owns:
     """Returns a predicate that matches signers whose principal owns the key `which`."""
-    return lambda opened, signer: keyring.principal_of(opened.directory, which) == signer.principal
+    return lambda opened, signer: keyring.key_principal(opened.directory, which) == signer.principal
 
 
-def _owner(opened: Session, held: KeyFile) -> str:
+def _owner_name(opened: Session, held: KeyFile) -> str:
     """Returns the display name of a key file's principal, or "" if it has none."""
     genesis = opened.client.genesis
     if held.principal is not None:
@@ -392,7 +392,7 @@ def _owner(opened: Session, held: KeyFile) -> str:
     return "operator" if genesis and held.key.public_key in genesis.operators else ""
 
 
-def _report(path: Path, key_file: KeyFile, state: str) -> Report:
+def _build_report(path: Path, key_file: KeyFile, state: str) -> Report:
     public_key = key_file.key.public_key.hex()
     principal = None if key_file.principal is None else key_file.principal.hex()
     return Report(

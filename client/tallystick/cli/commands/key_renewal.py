@@ -13,7 +13,7 @@ from typing import Annotated, Final
 import typer
 
 from tallystick.cli.support import keyring
-from tallystick.cli.support.options import MAX_DAYS, Options, once_signed
+from tallystick.cli.support.options import MAX_DAYS, Options, approval_message
 from tallystick.cli.support.session import Session
 from tallystick.errors import AccessDenied, AlreadyExists, InvalidArgument, KeyRefused
 from tallystick.keys.keyfile import existing_or_new, read_key_file, write_key_file
@@ -60,7 +60,9 @@ def renew(
         if not former.exists():
             new = existing_or_new(pending, old.name).key
             try:
-                kind, records = _terms(opened, public, new.public_key, under, children, limits_of)
+                kind, records = _inherited_restrictions(
+                    opened, public, new.public_key, under, children, limits_of
+                )
             except AccessDenied as error:
                 if scope not in _OF_OPERATORS:
                     error.advice = "Pass an OWNER key. Operators pass --scope audit or register."
@@ -82,7 +84,7 @@ def renew(
     options.report(
         {"public_key": read_key_file(path).key.public_key.hex(), "key_file": str(path)},
         f"{path} has a new key. Restart the programs that use it.",
-        [("revocation of the old key", once_signed(missing, "done"))],
+        [("revocation of the old key", approval_message(missing, "done"))],
     )
 
 
@@ -96,7 +98,7 @@ def _revoke(opened: Session, key: PublicKey) -> int:
         return 0
 
 
-def _terms(
+def _inherited_restrictions(
     opened: Session, old: PublicKey, new: PublicKey, under: str, children: str, limits_of: str
 ) -> tuple[Scope, list[Record]]:
     """Returns the old key's scope, and the records that restrict the new key in the same way."""
@@ -118,13 +120,13 @@ def _terms(
         )
     limited = {each.subject for each in limits}
     if not (limits_of or old in limited) and any(
-        each.key in limited and _may_precede(each, row) for each in others
+        each.key in limited and _could_be_predecessor(each, row) for each in others
     ):
         raise InvalidArgument(
             "This key may have the limits of a key that it replaced by rotation.",
             advice=f"Pass --limits-of KEY as in `tallystick limit list`, or --limits-of {_NONE}.",
         )
-    source = old if limits_of in {"", _NONE} else keyring.key_named(opened.directory, limits_of)
+    source = old if limits_of in {"", _NONE} else keyring.resolve_key(opened.directory, limits_of)
     if source != old and source not in limited:
         raise InvalidArgument(
             f"The key {limits_of} has no limits.", advice="See `tallystick limit list`."
@@ -136,14 +138,14 @@ def _terms(
         )
         records.append(Limit(each.target, each.window, new, each.unit, amount, each.zone))
     if under not in {"", _NONE}:
-        records.append(Delegate(new, keyring.key_named(opened.directory, under)))
+        records.append(Delegate(new, keyring.resolve_key(opened.directory, under)))
     if children not in {"", _NONE}:
-        below = (keyring.key_named(opened.directory, each) for each in children.split(","))
+        below = (keyring.resolve_key(opened.directory, each) for each in children.split(","))
         records += [Delegate(each, new) for each in below]
     return row.scope, records
 
 
-def _may_precede(earlier: KeyRow, later: KeyRow) -> bool:
+def _could_be_predecessor(earlier: KeyRow, later: KeyRow) -> bool:
     """Whether one key can have been rotated to another, which always ends the first."""
     has_end = bool(earlier.until_ns or earlier.revoked_at)
     return has_end and earlier.registered_at < later.registered_at

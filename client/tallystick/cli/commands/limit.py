@@ -10,7 +10,7 @@ from tallystick.cli.support import keyring
 from tallystick.cli.support.amounts import AmountCommand
 from tallystick.cli.support.formatting import counted, moment
 from tallystick.cli.support.options import AmountArgument, AmountOptions, Options
-from tallystick.cli.support.output import Table, fields_of
+from tallystick.cli.support.output import Table, json_fields
 from tallystick.cli.support.posted_records import read_back
 from tallystick.cli.support.session import Owns, Session
 from tallystick.errors import InvalidArgument
@@ -69,15 +69,17 @@ def set_(
 
     Requires an OWNER key. A SPEND key can lower its own limit.
     """
-    with options.session(sends=True, owner=_owner(of_key, of_account, of_principal)) as opened:
-        of = _limit_of(opened, of_key, of_account, of_principal, payee)
-        unit, steps = _amount(opened, amount, of_account)
+    with options.session(
+        sends=True, owner=_owner_selector(of_key, of_account, of_principal)
+    ) as opened:
+        of = _parse_target(opened, of_key, of_account, of_principal, payee)
+        unit, steps = _parse_amount(opened, amount, of_account)
         receipt = opened.client.limits.set(of, unit, steps, _window(of, window), zone=zone)
         record = read_back(opened.client, receipt).record
         if isinstance(record, Limit):
             steps = record.amount
-        whose = _whose(opened, of.target, of.subject)
-        did = f"Limited {whose} to {opened.written(steps, unit)} {_PER[_window(of, window)]}"
+        whose = _describe_subject(opened, of.target, of.subject)
+        did = f"Limited {whose} to {opened.format_amount(steps, unit)} {_PER[_window(of, window)]}"
     options.signed(receipt, f"{did}.", amount=str(steps))
 
 
@@ -92,8 +94,10 @@ def end(
     window: _Window = "day",
 ) -> None:
     """Remove a spending limit. Requires an OWNER key."""
-    with options.session(sends=True, owner=_owner(of_key, of_account, of_principal)) as opened:
-        of = _limit_of(opened, of_key, of_account, of_principal, payee)
+    with options.session(
+        sends=True, owner=_owner_selector(of_key, of_account, of_principal)
+    ) as opened:
+        of = _parse_target(opened, of_key, of_account, of_principal, payee)
         receipt = opened.client.limits.end(of, opened.book.unit(unit), _window(of, window))
     options.signed(receipt, "Removed the limit.")
 
@@ -115,18 +119,18 @@ def list_limits(
         zones = _zone_names(opened, rows)
         table = [
             (
-                _whose(opened, row.target, row.subject),
+                _describe_subject(opened, row.target, row.subject),
                 row.window.name.lower(),
-                opened.written(row.amount, row.unit),
-                opened.written(row.used_at(now_ns), row.unit),
-                _end(row, now_ns),
+                opened.format_amount(row.amount, row.unit),
+                opened.format_amount(row.used_at(now_ns), row.unit),
+                _format_window_end(row, now_ns),
                 zones[row.zone] if row.window in _CALENDAR_WINDOWS else "-",
             )
             for row in rows
         ]
     data = [
         {
-            **fields_of(row, "target window subject unit"),
+            **json_fields(row, "target window subject unit"),
             "zone": None if row.zone == ZoneId(NO_ID) else row.zone.hex(),
             "zone_name": zones[row.zone] if row.window in _CALENDAR_WINDOWS else None,
             "amount": str(row.amount),
@@ -149,20 +153,20 @@ def _zone_names(opened: Session, rows: Sequence[LimitRow]) -> dict[ZoneId, str]:
     return {ZoneId(NO_ID): UTC_ZONE, **names}
 
 
-def _owner(of_key: str, of_account: str, of_principal: str) -> str | Owns:
+def _owner_selector(of_key: str, of_account: str, of_principal: str) -> str | Owns:
     """Returns the selector for a signing key of the principal that owns the limited key or
     account.
     """
 
     def owns(opened: Session, signer: Signer) -> bool:
         if of_key:
-            return keyring.principal_of(opened.directory, of_key) == signer.principal
+            return keyring.key_principal(opened.directory, of_key) == signer.principal
         return bool(of_principal) and opened.book.principal(of_principal) == signer.principal
 
     return of_account or owns
 
 
-def _limit_of(
+def _parse_target(
     opened: Session, of_key: str, of_account: str, of_principal: str, payee: str
 ) -> LimitOf:
     given = [text for text in (of_key, of_account, of_principal) if text]
@@ -173,7 +177,7 @@ def _limit_of(
             "--of-principal.",
         )
     if of_key:
-        return LimitOf.key(keyring.key_named(opened.directory, of_key))
+        return LimitOf.key(keyring.resolve_key(opened.directory, of_key))
     if of_principal:
         return LimitOf.principal(opened.book.principal(of_principal))
     account = opened.book.account(of_account)
@@ -191,7 +195,7 @@ def _window(of: LimitOf, window: str) -> LimitWindow:
     return known[window]
 
 
-def _amount(opened: Session, words: Sequence[str], of_account: str) -> tuple[UnitId, int]:
+def _parse_amount(opened: Session, words: Sequence[str], of_account: str) -> tuple[UnitId, int]:
     """Parses a limit amount and returns its unit and its value in minor units.
 
     Raises:
@@ -204,7 +208,7 @@ def _amount(opened: Session, words: Sequence[str], of_account: str) -> tuple[Uni
     return opened.book.unit(parsed.symbol), parsed.steps
 
 
-def _whose(opened: Session, target: LimitTarget, subject: bytes) -> str:
+def _describe_subject(opened: Session, target: LimitTarget, subject: bytes) -> str:
     first, second = subject[:ID_BYTES], subject[ID_BYTES:]
     name = opened.book.account_name
     match target:
@@ -217,7 +221,7 @@ def _whose(opened: Session, target: LimitTarget, subject: bytes) -> str:
     return f"holds for {name(AccountId(second))} on {name(AccountId(first))}"
 
 
-def _end(row: LimitRow, now_ns: int) -> str:
+def _format_window_end(row: LimitRow, now_ns: int) -> str:
     if not row.ends_at_ns:
         return "-"
     return "at the next payment" if row.is_over_at(now_ns) else moment(row.ends_at_ns)

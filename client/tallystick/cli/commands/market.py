@@ -17,8 +17,8 @@ from tallystick.cli.support.price_options import (
     UsageOption,
     check_split,
     format_instant,
-    notes_of,
     read_used,
+    usage_notes,
 )
 from tallystick.cli.support.session import Session
 from tallystick.errors import InvalidArgument
@@ -78,7 +78,7 @@ def market(
         listing = opened.client.cards.compare(
             used,
             models=model or (),
-            providers=[_provider(opened, each) for each in provider or ()],
+            providers=[_resolve_provider(opened, each) for each in provider or ()],
             tier=tier or STANDARD,
             region=region,
             at_ns=at_ns,
@@ -88,20 +88,20 @@ def market(
             offers = (each for each in listing.offers if each.card.row.unit == wanted)
             listing = Listing(tuple(offers))
         if reading is not None and reading.unstated:
-            listing = _with_known_split(listing, reading)
-        report = _prices(opened, listing, used, reading)
+            listing = _mark_ambiguous_offers(listing, reading)
+        report = _offers_report(opened, listing, used, reading)
     options.print(report)
 
 
-def _with_known_split(listing: Listing, reading: Reading) -> Listing:
+def _mark_ambiguous_offers(listing: Listing, reading: Reading) -> Listing:
     """Marks offers as unpriced if their price depends on a token count that is null in the
     provider's response.
     """
-    offers = [_checked(offer, reading) for offer in listing.offers]
+    offers = [_check_offer(offer, reading) for offer in listing.offers]
     return Listing(tuple(sorted(offers, key=lambda offer: offer.amount is None)))
 
 
-def _checked(offer: Offer, reading: Reading) -> Offer:
+def _check_offer(offer: Offer, reading: Reading) -> Offer:
     try:
         check_split(reading, offer.card.priced_apart(offer.lines))
     except UsageRefused as error:
@@ -109,11 +109,11 @@ def _checked(offer: Offer, reading: Reading) -> Offer:
     return offer
 
 
-def _prices(
+def _offers_report(
     opened: Session, listing: Listing, used: Usage | None, reading: Reading | None
 ) -> Report:
     if used is None:
-        return _lines(opened, listing)
+        return _price_lines_report(opened, listing)
     usage = str(used)
     rows = [
         (
@@ -121,20 +121,20 @@ def _prices(
             each.model_text,
             _tier(each),
             _region(each),
-            "-" if each.amount is None else opened.written(each.amount, each.card.row.unit),
+            "-" if each.amount is None else opened.format_amount(each.amount, each.card.row.unit),
             each.card.row.card.hex(),
             each.why,
         )
         for each in listing.offers
     ]
     priced = [each for each in listing.offers if each.amount is not None]
-    facts = notes_of(reading)
+    facts = usage_notes(reading)
     summary = f"None of {len(listing.offers)} offers has a price for {usage}."
     if priced:
         units = {each.card.row.unit for each in priced}
         first = priced[0]
-        facts.append(("to reserve", _reserve_line(opened, first)))
-        written = opened.written(first.amount or 0, first.card.row.unit)
+        facts.append(("to reserve", _reserve_command(opened, first)))
+        written = opened.format_amount(first.amount or 0, first.card.row.unit)
         summary = (
             f"{len(priced)} of {len(listing.offers)} offers priced for {usage}; the cheapest is "
             f"{first.model_text} of {first.provider} for {written}."
@@ -153,7 +153,7 @@ def _prices(
     )
 
 
-def _lines(opened: Session, listing: Listing) -> Report:
+def _price_lines_report(opened: Session, listing: Listing) -> Report:
     found = [(each, line) for each in listing.offers for line in each.lines]
     rows = [
         (
@@ -176,7 +176,7 @@ def _lines(opened: Session, listing: Listing) -> Report:
     )
 
 
-def _reserve_line(opened: Session, offer: Offer) -> str:
+def _reserve_command(opened: Session, offer: Offer) -> str:
     """Returns the `tallystick reserve` command line that accepts an offer.
 
     The payee's account is a placeholder that the provider must supply.
@@ -186,7 +186,7 @@ def _reserve_line(opened: Session, offer: Offer) -> str:
     return " ".join(
         [
             "tallystick reserve PAYER PAYEE",
-            opened.written(offer.amount or 0, row.unit).removesuffix(" steps"),
+            opened.format_amount(offer.amount or 0, row.unit).removesuffix(" steps"),
             f"--card {row.card.hex()} --model {for_shell(offer.model_text)}",
             *([f"--tier {for_shell(tier)}"] if tier != "*" else []),
             *([f"--region {for_shell(region)}"] if region != "*" else []),
@@ -219,7 +219,7 @@ def _offer_data(offer: Offer) -> dict[str, Any]:
     }
 
 
-def _provider(opened: Session, text: str) -> str | PrincipalId:
+def _resolve_provider(opened: Session, text: str) -> str | PrincipalId:
     """Resolves `text` to a principal ID if possible, or keeps it as a provider name."""
     try:
         return opened.book.principal(text)

@@ -35,7 +35,7 @@ def set_up(
     """
     with options.session(sends=True) as opened:
         path = plan or opened.directory / PLAN_FILE
-        work = carry_out(opened, read_plan(path), path)
+        work = apply_plan(opened, read_plan(path), path)
     options.report(
         {
             "principals": {name: each.hex() for name, each in work.principals.items()},
@@ -50,7 +50,7 @@ def set_up(
     )
 
 
-def carry_out(opened: Session, plan: Plan, path: Path) -> SetUp:
+def apply_plan(opened: Session, plan: Plan, path: Path) -> SetUp:
     """Creates the objects of a marketplace plan that do not exist yet, and adds them to the address
     book.
 
@@ -67,7 +67,7 @@ def carry_out(opened: Session, plan: Plan, path: Path) -> SetUp:
         try:
             work.run()
         finally:
-            _note(opened, work)
+            _save_to_address_book(opened, work)
     return work
 
 
@@ -89,7 +89,7 @@ def _require_free_names(book: AddressBook, plan: Plan, journal: Journal) -> None
                 require_unused(name, taken)
 
 
-def _note(opened: Session, work: SetUp) -> None:
+def _save_to_address_book(opened: Session, work: SetUp) -> None:
     """Saves the created principals, units and accounts to the address book.
 
     Also runs after a partial failure.

@@ -35,7 +35,7 @@ def save(
         write_text(file, found.encode())
     except OSError as error:
         raise CommandFailed(f"Failed to write {file}: {error.strerror}.") from error
-    _report(found, history, f"Written to {file}.").print(as_json=as_json)
+    _build_report(found, history, f"Written to {file}.").print(as_json=as_json)
 
 
 @app.command()
@@ -71,10 +71,10 @@ def take(
             "conflicting histories.",
             advice="Keep both files as evidence, and contact the operators.",
         )
-    _report(found, history, summary).print(as_json=as_json)
+    _build_report(found, history, summary).print(as_json=as_json)
 
 
-def _report(file: MembersFile, history: History, summary: str) -> Report:
+def _build_report(file: MembersFile, history: History, summary: str) -> Report:
     voters, gone = sorted(history.newest.voters), sorted(history.newest.gone)
     data = {"voters": voters, "gone": gone, "steps": len(file.steps)}
     facts = [

@@ -8,7 +8,7 @@ import typer
 from tallystick.building.references import resolve_idempotency_key
 from tallystick.cli.support.amounts import AmountCommand
 from tallystick.cli.support.formatting import counted, moment, span
-from tallystick.cli.support.ids import id_of
+from tallystick.cli.support.ids import parse_id
 from tallystick.cli.support.options import (
     MAX_DAYS,
     AmountArgument,
@@ -18,7 +18,7 @@ from tallystick.cli.support.options import (
     ReferenceOption,
     UniqueOption,
 )
-from tallystick.cli.support.output import Table, age, fields_of, steps_of
+from tallystick.cli.support.output import Table, format_age, json_amounts, json_fields
 from tallystick.cli.support.posted_records import read_back
 from tallystick.cli.support.price_options import USED_OPTION, read_served
 from tallystick.cli.support.session import Session
@@ -71,7 +71,7 @@ def meter(
         raise InvalidArgument(
             "Exactly one source of prices is required.", advice="Pass either --card or --quote."
         )
-    priced = Quote.from_hex(quote) if quote else CardId(id_of("card", card))
+    priced = Quote.from_hex(quote) if quote else CardId(parse_id("card", card))
     # Under a mandate the payee signs.
     with options.session(sends=True, owner=payee if mandate else payer) as opened:
         debit, credit = opened.book.account(payer), opened.book.account(payee)
@@ -82,20 +82,22 @@ def meter(
             parsed.steps,
             card=CardId(NO_ID) if isinstance(priced, Quote) else priced,
             quote=priced if isinstance(priced, Quote) else None,
-            model=NameId(id_of("model", model)),
+            model=NameId(parse_id("model", model)),
             usage=usage,
-            mandate=MandateId(id_of("mandate", mandate) if mandate else NO_ID),
+            mandate=MandateId(parse_id("mandate", mandate) if mandate else NO_ID),
             reference=reference,
             unique=unique,
         )
         posted = read_back(opened.client, receipt)
-        steps = posted.moved(Cause.METER) or parsed.steps
-        by_grants = steps - (posted.moved(Cause.METER, account=debit) if posted.effects else steps)
-        written = opened.written_for(steps, credit if mandate else debit)
+        steps = posted.sum_effects(Cause.METER) or parsed.steps
+        by_grants = steps - (
+            posted.sum_effects(Cause.METER, account=debit) if posted.effects else steps
+        )
+        written = opened.format_for(steps, credit if mandate else debit)
         sides = [opened.book.account_name(each) for each in (debit, credit)]
         did = f"{sides[0]} paid {sides[1]} {written}"
         if by_grants:
-            did += f", of which grants paid {opened.written_for(by_grants, debit)}"
+            did += f", of which grants paid {opened.format_for(by_grants, debit)}"
     options.posted(
         receipt,
         did,
@@ -134,20 +136,20 @@ def give(
         debit, party = opened.book.account(payer), opened.book.principal(payee)
         parsed = opened.amount(amount, debit)
         cap = parsed.steps
-        cap_each = opened.amount_beside("--each", each, parsed, debit).steps if each else cap
+        cap_each = opened.parse_option_amount("--each", each, parsed, debit).steps if each else cap
         created = opened.client.mandates.give(
             debit,
             party,
             cap,
             expires_in_s=days * _S_PER_DAY,
             cap_each=cap_each,
-            card=CardId(id_of("card", card) if card else NO_ID),
+            card=CardId(parse_id("card", card) if card else NO_ID),
         )
         record = read_back(opened.client, created.receipt).record
         if isinstance(record, Mandate):
             cap, cap_each = record.cap, record.cap_each
-        written = opened.written_for(cap, debit)
-        at_once = opened.written_for(cap_each, debit)
+        written = opened.format_for(cap, debit)
+        at_once = opened.format_for(cap_each, debit)
         names = opened.book.principal_name(party), opened.book.account_name(debit)
     options.signed(
         created.receipt,
@@ -172,7 +174,7 @@ def renew(
     ] = None,
 ) -> None:
     """Replace a mandate with an unused one. Its API keys keep working. Requires an OWNER key."""
-    mandate_id = id_of("mandate", mandate)
+    mandate_id = parse_id("mandate", mandate)
 
     def find(opened: Session, signer: Signer) -> MandateRow | None:
         (row,) = opened.client.rows.get(MandateRow, [mandate_id], signer=signer)
@@ -195,7 +197,7 @@ def renew(
         terms = Terms(old.payer_account, old.payee, total, min(total, old.cap_each), old.card)
         lifetime_ns = int(days * DAY_NS) if days else old.expires_at_ns - old.created_at_ns
         new = renew_mandate(opened.client, [old], terms, lifetime_ns, opened.client.signer)
-        written = opened.written_for(total, old.payer_account)
+        written = opened.format_for(total, old.payer_account)
     summary = f"Renewed for {written}, until {moment(new.receipt.timestamp_ns + lifetime_ns)}."
     options.signed(new.receipt, summary, [("mandate", new.hex)], mandate=new.hex, cap=str(total))
 
@@ -206,7 +208,7 @@ def end(
     mandate: Annotated[str, typer.Argument(help="Mandate ID, as printed by `mandate give`.")],
 ) -> None:
     """Revoke a mandate. Requires an OWNER key of the payer or the payee."""
-    mandate_id = MandateId(id_of("mandate", mandate))
+    mandate_id = MandateId(parse_id("mandate", mandate))
 
     def owns(opened: Session, signer: Signer) -> bool:
         rows = opened.client.mandates(signer.principal, signer=signer)
@@ -231,10 +233,10 @@ def list_mandates(
         table = [_mandate_row(opened, row, now_ns) for row in rows]
     data = [
         {
-            **fields_of(row, "mandate payer=payer_account payee card"),
-            **steps_of(row, "cap cap_each used"),
-            "state": _state(row, now_ns).upper(),
-            **fields_of(row, "expires_at_ns created_at_ns ended_at_ns"),
+            **json_fields(row, "mandate payer=payer_account payee card"),
+            **json_amounts(row, "cap cap_each used"),
+            "state": _status_label(row, now_ns).upper(),
+            **json_fields(row, "expires_at_ns created_at_ns ended_at_ns"),
         }
         for row in rows
     ]
@@ -249,7 +251,7 @@ def list_mandates(
 
 def _mandate_row(opened: Session, row: MandateRow, now_ns: int) -> tuple[str, ...]:
     def written(steps: int) -> str:
-        return opened.written_for(steps, row.payer_account)
+        return opened.format_for(steps, row.payer_account)
 
     return (
         row.mandate.hex(),
@@ -259,12 +261,12 @@ def _mandate_row(opened: Session, row: MandateRow, now_ns: int) -> tuple[str, ..
         written(row.used),
         written(row.cap),
         written(row.cap_each),
-        _state(row, now_ns),
-        age(row.over_at_ns - now_ns),
+        _status_label(row, now_ns),
+        format_age(row.over_at_ns - now_ns),
     )
 
 
-def _state(row: MandateRow, now_ns: int) -> str:
+def _status_label(row: MandateRow, now_ns: int) -> str:
     if row.ended_at_ns:
         return "ended"
     return "expired" if row.is_over(now_ns) else "in force"

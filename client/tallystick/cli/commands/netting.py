@@ -8,9 +8,9 @@ import typer
 from tallystick.cli.support.amounts import AmountCommand
 from tallystick.cli.support.formatting import counted
 from tallystick.cli.support.options import AmountArgument, AmountOptions, Options, receipt_data
-from tallystick.cli.support.output import CommandFailed, Table, fields_of, steps_of
+from tallystick.cli.support.output import CommandFailed, Table, json_amounts, json_fields
 from tallystick.cli.support.posted_records import amount_posted
-from tallystick.cli.support.session import Session, issuer_of
+from tallystick.cli.support.session import Session, issuer_matcher
 from tallystick.errors import AccountRefused, FundsRefused
 from tallystick.reading.netting_state import NettingState, position_of
 from tallystick.results import Receipt
@@ -34,12 +34,12 @@ def admit(options: AmountOptions, unit: _Unit, account: _Account, maximum: Amoun
 
     Requires the netting operator's key.
     """
-    with options.session(sends=True, owner=issuer_of(unit)) as opened:
+    with options.session(sends=True, owner=issuer_matcher(unit)) as opened:
         unit_id, member = opened.book.unit(unit), opened.book.account(account)
         name = opened.book.account_name(member)
-        steps = opened.amount_in(maximum, unit_id, f"The account {name} holds").steps
+        steps = opened.parse_in_unit(maximum, unit_id, f"The account {name} holds").steps
         receipt = opened.client.netting.admit(unit_id, member, steps)
-        did = f"{name} may join, and owe up to {opened.written(steps, unit_id)}."
+        did = f"{name} may join, and owe up to {opened.format_amount(steps, unit_id)}."
     if receipt is None:
         did = f"{name} can join without admission: this ledger uses rules version 1."
     data = {
@@ -65,7 +65,7 @@ def join(
         parsed = opened.amount(maximum, member)
         receipt = opened.client.netting.join(member, settles, parsed.steps)
         steps = amount_posted(opened.client, receipt, parsed.steps, "maximum_debit")
-        written = opened.written_for(steps, member)
+        written = opened.format_for(steps, member)
         names = [opened.book.account_name(each) for each in (member, settles)]
     options.signed(
         receipt,
@@ -81,13 +81,13 @@ def close(options: Options, unit: _Unit) -> None:
 
     Requires the netting operator's key.
     """
-    with options.session(sends=True, owner=issuer_of(unit)) as opened:
+    with options.session(sends=True, owner=issuer_matcher(unit)) as opened:
         unit_id = opened.book.unit(unit)
         receipt = opened.client.netting.close_window(unit_id)
-        state = _state(opened, unit_id)
+        state = _fetch_state(opened, unit_id)
         window = state.unit.open_window - 1
-        net = opened.written(state.closed_moved, unit_id)
-        gross = opened.written(state.closed_gross, unit_id)
+        net = opened.format_amount(state.closed_moved, unit_id)
+        gross = opened.format_amount(state.closed_gross, unit_id)
     summary = f"Closed window {window}: gross debts {gross}, net settlement {net}."
     _print(options, receipt, summary, state)
 
@@ -98,13 +98,13 @@ def settle(options: Options, unit: _Unit) -> None:
 
     Requires the netting operator's key.
     """
-    with options.session(sends=True, owner=issuer_of(unit)) as opened:
+    with options.session(sends=True, owner=issuer_matcher(unit)) as opened:
         unit_id = opened.book.unit(unit)
-        state = _state(opened, unit_id)
-        receipt = _settle_naming_blocker(opened, unit, state)
+        state = _fetch_state(opened, unit_id)
+        receipt = _settle_window(opened, unit, state)
         window = state.unit.open_window - 1
-        net = opened.written(state.closed_moved, state.unit.settlement_unit)
-    share = _ratio(state.closed_moved, state.closed_gross)
+        net = opened.format_amount(state.closed_moved, state.unit.settlement_unit)
+    share = _format_net_ratio(state.closed_moved, state.closed_gross)
     summary = f"Settled window {window}: {net} moved, {share} of the gross debts."
     _print(options, receipt, summary, state)
 
@@ -115,12 +115,12 @@ def fail(options: Options, unit: _Unit, account: _Account) -> None:
 
     Requires the netting operator's key.
     """
-    with options.session(sends=True, owner=issuer_of(unit)) as opened:
+    with options.session(sends=True, owner=issuer_matcher(unit)) as opened:
         unit_id = opened.book.unit(unit)
         receipt = opened.client.netting.fail_member(unit_id, opened.book.account(account))
-        state = _state(opened, unit_id)
+        state = _fetch_state(opened, unit_id)
         window = state.unit.open_window - 1
-        net = opened.written(state.closed_moved, unit_id)
+        net = opened.format_amount(state.closed_moved, unit_id)
     summary = f"Window {window} continues without {account}: settling it moves {net}."
     _print(options, receipt, summary, state)
 
@@ -137,36 +137,36 @@ def show(
 
     Members see only their own position. The netting operator sees all positions.
     """
-    with options.session(owner=account or issuer_of(unit)) as opened:
+    with options.session(owner=account or issuer_matcher(unit)) as opened:
         unit_id = opened.book.unit(unit)
         whose = opened.book.account(account) if account else None
-        state = _state(opened, unit_id, whose)
-        table = _pairs(opened, state) if account else _positions(opened, state)
+        state = _fetch_state(opened, unit_id, whose)
+        table = _pairs_table(opened, state) if account else _positions_table(opened, state)
         facts = [("settled in", opened.book.symbol(state.unit.settlement_unit) or "?")]
         facts += [
             (
                 f"window {row.window}",
-                _window(opened, unit_id, "settled", (row.gross, row.moved), "moved"),
+                _describe_window(opened, unit_id, "settled", (row.gross, row.moved), "moved"),
             )
             for row in state.windows
             if row.status is WindowStatus.SETTLED
         ]
         if state.waiting:
             closed = (state.closed_gross, state.closed_moved)
-            line = _window(opened, unit_id, "awaiting settlement", closed, "to move")
+            line = _describe_window(opened, unit_id, "awaiting settlement", closed, "to move")
             facts.append((f"window {state.waiting.window}", line))
         running = (state.open_gross, state.open_moved)
-        line = _window(opened, unit_id, "open", running, "net")
+        line = _describe_window(opened, unit_id, "open", running, "net")
         facts.append((f"window {state.unit.open_window}", line))
     options.report(
-        _data(state),
+        _state_json(state),
         f"{unit} has {counted(len(state.members), 'member')} that this key may see.",
         facts,
         table,
     )
 
 
-def _settle_naming_blocker(opened: Session, unit: str, state: NettingState) -> Receipt:
+def _settle_window(opened: Session, unit: str, state: NettingState) -> Receipt:
     """Settles the closed netting window. On failure, the error names the member that blocks
     settlement.
     """
@@ -181,20 +181,22 @@ def _settle_naming_blocker(opened: Session, unit: str, state: NettingState) -> R
         raise
 
 
-def _window(opened: Session, unit: UnitId, status: str, figures: tuple[int, int], does: str) -> str:
+def _describe_window(
+    opened: Session, unit: UnitId, status: str, figures: tuple[int, int], does: str
+) -> str:
     gross, net = figures
-    owed, moved = opened.written(gross, unit), opened.written(net, unit)
-    return f"{status}, gross {owed}, {does} {moved} ({_ratio(net, gross)})"
+    owed, moved = opened.format_amount(gross, unit), opened.format_amount(net, unit)
+    return f"{status}, gross {owed}, {does} {moved} ({_format_net_ratio(net, gross)})"
 
 
-def _state(opened: Session, unit: UnitId, account: AccountId | None = None) -> NettingState:
+def _fetch_state(opened: Session, unit: UnitId, account: AccountId | None = None) -> NettingState:
     state = opened.client.netting.get(unit, account)
     if state is None:
         raise CommandFailed(f"Deferred unit {unit.hex()} not found.")
     return state
 
 
-def _ratio(net: int, gross: int) -> str:
+def _format_net_ratio(net: int, gross: int) -> str:
     """Formats net as a percentage of gross, to one decimal, using integer arithmetic."""
     if gross == 0:
         return "nothing owed"
@@ -202,7 +204,7 @@ def _ratio(net: int, gross: int) -> str:
     return f"{tenths // 10}.{tenths % 10} %"
 
 
-def _positions(opened: Session, state: NettingState) -> Table:
+def _positions_table(opened: Session, state: NettingState) -> Table:
     unit = state.unit.unit
 
     def row(member: MemberRow) -> tuple[str, ...]:
@@ -211,16 +213,16 @@ def _positions(opened: Session, state: NettingState) -> Table:
         return (
             opened.book.account_name(member.account),
             member.status.name.lower(),
-            opened.written(member.maximum_debit, unit),
-            opened.written(waiting.due - waiting.owes, unit),
-            opened.written(running.due - running.owes, unit),
+            opened.format_amount(member.maximum_debit, unit),
+            opened.format_amount(waiting.due - waiting.owes, unit),
+            opened.format_amount(running.due - running.owes, unit),
         )
 
     columns = ("member", "status", "debt limit>", "to settle>", "open>")
     return Table(columns, [row(member) for member in state.members])
 
 
-def _pairs(opened: Session, state: NettingState) -> Table:
+def _pairs_table(opened: Session, state: NettingState) -> Table:
     name = opened.book.account_name
     return Table(
         ("window>", "debtor", "creditor", "owes>"),
@@ -229,7 +231,7 @@ def _pairs(opened: Session, state: NettingState) -> Table:
                 str(row.window),
                 name(row.debtor_account),
                 name(row.creditor_account),
-                opened.written(row.amount, row.unit),
+                opened.format_amount(row.amount, row.unit),
             )
             for row in state.pairs
         ],
@@ -242,15 +244,15 @@ def _print(options: Options, receipt: Receipt, summary: str, state: NettingState
     options.signed(receipt, summary, window=window, gross=gross, moved=moved)
 
 
-def _data(state: NettingState) -> dict[str, object]:
+def _state_json(state: NettingState) -> dict[str, object]:
     def positions(rows: Iterable[Position]) -> list[dict[str, str]]:
-        return [{"account": row.account.hex(), **steps_of(row, "owes due")} for row in rows]
+        return [{"account": row.account.hex(), **json_amounts(row, "owes due")} for row in rows]
 
     return {
-        **fields_of(state.unit, "unit settlement_unit open_window"),
+        **json_fields(state.unit, "unit settlement_unit open_window"),
         "members": [
             {
-                **fields_of(row, "account settlement_account"),
+                **json_fields(row, "account settlement_account"),
                 "maximum_debit": str(row.maximum_debit),
                 "status": row.status.name.lower(),
             }
@@ -260,17 +262,17 @@ def _data(state: NettingState) -> dict[str, object]:
             {
                 "window": row.window,
                 "status": row.status.name.lower(),
-                **steps_of(row, "closed_at_ns settled_at_ns gross moved"),
+                **json_amounts(row, "closed_at_ns settled_at_ns gross moved"),
             }
             for row in state.windows
         ],
         "closed": positions(state.closed),
-        **steps_of(state, "closed_gross closed_moved"),
+        **json_amounts(state, "closed_gross closed_moved"),
         "open": positions(state.open),
-        **steps_of(state, "open_gross open_moved"),
+        **json_amounts(state, "open_gross open_moved"),
         "pairs": [
             {
-                **fields_of(row, "window debtor=debtor_account creditor=creditor_account"),
+                **json_fields(row, "window debtor=debtor_account creditor=creditor_account"),
                 "amount": str(row.amount),
             }
             for row in state.pairs

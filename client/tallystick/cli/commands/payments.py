@@ -50,14 +50,16 @@ def issue(
 ) -> None:
     """Issue new funds to an account, as the unit's issuer."""
     reference, unique = resolve_idempotency_key(idempotency_key, reference, unique)
-    with options.session(sends=True, owner=_issuer(to, amount, unit)) as opened:
+    with options.session(sends=True, owner=_issuer_matcher(to, amount, unit)) as opened:
         account = opened.book.account(to)
-        parsed, unit_id = _amount_of(opened, amount, unit, account)
+        parsed, unit_id = _parse_amount(opened, amount, unit, account)
         receipt = opened.client.units.issue(
             unit_id, account, parsed.steps, reference=reference, unique=unique
         )
         steps = amount_posted(opened.client, receipt, parsed.steps)
-        did = f"Issued {opened.written(steps, unit_id)} to {opened.book.account_name(account)}"
+        did = (
+            f"Issued {opened.format_amount(steps, unit_id)} to {opened.book.account_name(account)}"
+        )
     options.posted(receipt, did, to=account, amount=str(steps))
 
 
@@ -76,12 +78,12 @@ def burn(
     reference, unique = resolve_idempotency_key(idempotency_key, reference, unique)
     with options.session(sends=True, owner=account) as opened:
         debit = opened.book.account(account)
-        parsed, unit_id = _amount_of(opened, amount, "", debit)
+        parsed, unit_id = _parse_amount(opened, amount, "", debit)
         receipt = opened.client.units.burn(
             unit_id, debit, parsed.steps, reference=reference, unique=unique
         )
         steps = amount_posted(opened.client, receipt, parsed.steps)
-        did = f"Burned {opened.written(steps, unit_id)} of {opened.book.account_name(debit)}"
+        did = f"Burned {opened.format_amount(steps, unit_id)} of {opened.book.account_name(debit)}"
     options.posted(receipt, did, debit=debit, amount=str(steps))
 
 
@@ -98,13 +100,13 @@ def credit(
 
     A limit of 0 allows no negative balance.
     """
-    with options.session(sends=True, owner=_issuer(account, limit, unit)) as opened:
+    with options.session(sends=True, owner=_issuer_matcher(account, limit, unit)) as opened:
         account_id = opened.book.account(account)
-        parsed, unit_id = _amount_of(opened, limit, unit, account_id)
+        parsed, unit_id = _parse_amount(opened, limit, unit, account_id)
         receipt = opened.client.units.set_credit_limit(unit_id, account_id, parsed.steps)
         steps = amount_posted(opened.client, receipt, parsed.steps, "limit")
         name = opened.book.account_name(account_id)
-        did = f"{name} may go {opened.written(steps, unit_id)} below zero"
+        did = f"{name} may go {opened.format_amount(steps, unit_id)} below zero"
     options.posted(receipt, did, account=account_id, amount=str(steps))
 
 
@@ -167,11 +169,11 @@ def transfer(
     that you spend.
     """
     reference, unique = resolve_idempotency_key(idempotency_key, reference, unique)
-    terms = cross_ledger.Terms(at_most, via, held_days, wait_s, out, dry_run)
+    terms = cross_ledger.CrossLedgerOptions(at_most, via, held_days, wait_s, out, dry_run)
     if "@" in payee and payee not in options.book().accounts:
         cross_ledger.transfer(options, (payer, payee), amount, terms, reference, unique=unique)
         return
-    if terms != cross_ledger.Terms():
+    if terms != cross_ledger.CrossLedgerOptions():
         raise InvalidArgument(
             f"Cross-ledger options do not apply: {payee} is on this ledger. Nothing was paid.",
             advice="--at-most, --via, --held-days, --wait-s, --out and --dry-run are for payees "
@@ -185,11 +187,11 @@ def transfer(
         )
         steps = amount_posted(opened.client, receipt, parsed.steps)
         sides = [opened.book.account_name(each) for each in (debit, credit)]
-        did = f"Paid {opened.written_for(steps, debit)} from {sides[0]} to {sides[1]}"
+        did = f"Paid {opened.format_for(steps, debit)} from {sides[0]} to {sides[1]}"
     options.posted(receipt, did, debit=debit, credit=credit, amount=str(steps))
 
 
-def _amount_of(
+def _parse_amount(
     opened: Session, words: Sequence[str], unit: str, account: AccountId
 ) -> tuple[ParsedAmount, UnitId]:
     """Parses an amount, taking its unit from `unit`, the account, or the symbol in the amount's
@@ -203,7 +205,7 @@ def _amount_of(
     name = opened.book.account_name(account)
     if None not in (held, named) and held != named:
         raise InvalidArgument(f"Account {name} is not denominated in {unit}.")
-    parsed = opened.amount_in(words, named, f"The account {name} holds")
+    parsed = opened.parse_in_unit(words, named, f"The account {name} holds")
     if named is not None:
         return parsed, named
     if not parsed.symbol:
@@ -214,10 +216,10 @@ def _amount_of(
     return parsed, opened.book.unit(parsed.symbol)
 
 
-def _issuer(account: str, words: Sequence[str], unit: str) -> Owns:
+def _issuer_matcher(account: str, words: Sequence[str], unit: str) -> Owns:
     def owns(opened: Session, signer: Signer) -> bool:
         typed = [opened.book.units[word].id for word in words if word in opened.book.units]
-        noted = opened.noted_unit_of(opened.book.account(account))
+        noted = opened.cached_unit(opened.book.account(account))
         unit_id = opened.book.unit(unit) if unit else next(iter(typed), noted)
         if unit_id is None:
             return False

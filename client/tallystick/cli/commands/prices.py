@@ -8,7 +8,7 @@ import typer
 from tallystick.cli.support.amounts import format_amount
 from tallystick.cli.support.options import JsonOption
 from tallystick.cli.support.output import Report, Table
-from tallystick.cli.support.price_lookup_errors import advised
+from tallystick.cli.support.price_lookup_errors import with_price_advice
 from tallystick.cli.support.price_options import (
     BOOK_HELP,
     AnswerOption,
@@ -22,9 +22,9 @@ from tallystick.cli.support.price_options import (
     UsageOption,
     check_split,
     model_notes,
-    notes_of,
     open_source,
     read_used,
+    usage_notes,
 )
 from tallystick.errors import InvalidArgument
 from tallystick.prices import ALWAYS, METERS, STANDARD, ImportPolicy, Seller
@@ -92,7 +92,7 @@ def models(
 ) -> None:
     """List a provider's models in a price catalog, with prices per million units."""
     book = open_source(source, ImportPolicy(), Seller(provider))
-    with advised(book, source, provider, model):
+    with with_price_advice(book, source, provider, model):
         card = book.card(
             provider, parse_instant(at) if at else time.time_ns(), book.unit_of(provider)
         )
@@ -179,7 +179,7 @@ def charge(
         tier = STANDARD if reading is None else reading.tier
     if region is None:
         region = "" if reading is None else reading.region
-    with advised(book, source, provider, served):
+    with with_price_advice(book, source, provider, served):
         found = book.find(provider, served)
         unit = book.unit_of(found.provider)
         lines = book.card(found.provider, at_ns, unit).lines_of(found.model)
@@ -189,7 +189,7 @@ def charge(
         (part.meter.label, f"{part.count:,}", f"{part.priced_by.price:,}", part.priced_by.model)
         for part in made.parts
     ]
-    notes = [note for _, note in notes_of(reading)]
+    notes = [note for _, note in usage_notes(reading)]
     notes += book.doubts(found, made.unit)
     notes += [
         f"{part.count} of {part.meter.label} are billed as {part.billed}, the minimum per request"

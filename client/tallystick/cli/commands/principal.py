@@ -8,12 +8,12 @@ import typer
 
 from tallystick.cli.support import keyring
 from tallystick.cli.support.address_book import ReplaceOption, require_name, require_unused
-from tallystick.cli.support.formatting import counted, joined
+from tallystick.cli.support.formatting import counted, join_names
 from tallystick.cli.support.options import (
     JsonOption,
     Options,
     ProfileOption,
-    once_signed,
+    approval_message,
     receipt_data,
     session,
 )
@@ -77,14 +77,16 @@ def new(
         place = Path(made[0]["key_file"]).parent
         options.report(
             {"principals": made},
-            once_signed(missing, f"Registered {joined(names)}; their keys are in {place}."),
+            approval_message(
+                missing, f"Registered {join_names(names)}; their keys are in {place}."
+            ),
             [(each["name"], each["principal"]) for each in made],
         )
         return
     (only,) = made
     options.report(
         only,
-        once_signed(missing, f"Registered {only['name']}; its key is in {only['key_file']}."),
+        approval_message(missing, f"Registered {only['name']}; its key is in {only['key_file']}."),
         [("principal", only["principal"]), ("public key", only["public_key"])],
     )
 
@@ -135,7 +137,7 @@ def list_principals(profile: ProfileOption = None, as_json: JsonOption = False) 
     """List the principals in the address book and their local keys."""
     with session(profile, as_json=as_json) as opened:
         principals = opened.book.principals
-        held = list(keyring.held_keys(opened.directory))
+        held = list(keyring.local_keys(opened.directory))
     keys = {
         name: [each.name for each in held if each.content.principal == principal]
         for name, principal in principals.items()

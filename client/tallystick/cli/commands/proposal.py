@@ -5,7 +5,7 @@ from typing import Annotated, Final
 
 import typer
 
-from tallystick.cli.support.formatting import counted, duration, moment
+from tallystick.cli.support.formatting import counted, format_duration, moment
 from tallystick.cli.support.keyring import key_name
 from tallystick.cli.support.options import Options
 from tallystick.cli.support.output import Table
@@ -48,7 +48,7 @@ def list_orders(options: Options) -> None:
             (
                 str(order.number),
                 describe(opened, order),
-                ", ".join(_operator(opened, each) for each in order.signers) or "-",
+                ", ".join(_operator_name(opened, each) for each in order.signers) or "-",
                 str(order.missing),
                 moment(order.until_ns),
                 order.fingerprint,
@@ -97,12 +97,12 @@ def sign(
         found = next((each for each in opened.client.orders() if str(each.number) == number), None)
         what = "" if found is None else describe(opened, found)
         if found is not None and not fingerprint:
-            _compare(found, what, as_json=options.as_json)
+            _confirm_fingerprint(found, what, as_json=options.as_json)
         receipt = opened.client.orders.sign(order if found is None or fingerprint else found)
     options.signed(receipt, f"Proposal {number} is done: {what}.", number=int(number), what=what)
 
 
-def _compare(order: Order, what: str, *, as_json: bool) -> None:
+def _confirm_fingerprint(order: Order, what: str, *, as_json: bool) -> None:
     """Asks the operator to confirm a proposal by typing the start of its fingerprint.
 
     Without a terminal, a second node must have confirmed the proposal instead.
@@ -134,7 +134,10 @@ def describe(opened: Session, order: Order) -> str:
     """
     record = order.record
     if isinstance(record, Key):
-        name, whose = key_name(opened.directory, record.key), _operator(opened, record.principal)
+        name, whose = (
+            key_name(opened.directory, record.key),
+            _operator_name(opened, record.principal),
+        )
         adds = record.operation is KeyOperation.ADD and record.scope is not None
         scope = "" if record.scope is None else record.scope.name
         return (
@@ -148,7 +151,7 @@ def describe(opened: Session, order: Order) -> str:
         account = opened.book.account_name(record.account)
         return f"{record.operation.name.lower()} the account {account}, order {record.reference}"
     if isinstance(record, Node):
-        return _node(opened, record)
+        return _describe_node_change(opened, record)
     return _describe_ledger_setting(record) or str(record_phrase(record, Names.of(opened)))
 
 
@@ -157,7 +160,7 @@ def _describe_ledger_setting(record: Record | Raw) -> str:
     if isinstance(record, Zone):
         return f"publish version {record.version} of the time zone {record.name}"
     if isinstance(record, ReferenceWindow):
-        return f"keep idempotency keys for {duration(record.window_ns)}, cap {record.cap:,}"
+        return f"keep idempotency keys for {format_duration(record.window_ns)}, cap {record.cap:,}"
     if isinstance(record, Quorum):
         return f"set the quorum to {counted(record.quorum, 'operator')}"
     if isinstance(record, Authority):
@@ -166,7 +169,7 @@ def _describe_ledger_setting(record: Record | Raw) -> str:
     return ""
 
 
-def _node(opened: Session, record: Node) -> str:
+def _describe_node_change(opened: Session, record: Node) -> str:
     """Describes a membership change record.
 
     The node's other keys are omitted, because the proposal's fingerprint covers them.
@@ -179,7 +182,7 @@ def _node(opened: Session, record: Node) -> str:
     return f"{done} at {record.details.addresses} with the ledger key {key}{votes}"
 
 
-def _operator(opened: Session, principal: PrincipalId) -> str:
+def _operator_name(opened: Session, principal: PrincipalId) -> str:
     genesis = opened.client.genesis
     for position, key in enumerate(() if genesis is None else genesis.operators):
         if operator_principal(opened.client.ledger_id, position) == principal:

@@ -17,10 +17,10 @@ import typer
 from tallystick.building.draft import build
 from tallystick.cli.support.amounts import AmountCommand
 from tallystick.cli.support.formatting import moment
-from tallystick.cli.support.ids import id_of
+from tallystick.cli.support.ids import parse_id
 from tallystick.cli.support.options import MAX_SECONDS, AmountArgument, JsonOption, Options
-from tallystick.cli.support.output import Report, Table, fields_of, steps_of
-from tallystick.cli.support.posted_records import afterwards
+from tallystick.cli.support.output import Report, Table, json_amounts, json_fields
+from tallystick.cli.support.posted_records import try_read
 from tallystick.cli.support.session import Session
 from tallystick.errors import InvalidArgument
 from tallystick.off_ledger.exchange_quotes import MAGIC, ExchangeQuote, make_exchange_quote
@@ -76,7 +76,10 @@ def make(
             model, _, meter = place.rpartition(":")
             each = parse_amount(number, opened.book.exponents, unit=parsed.symbol)
             _require_same("--price", each, parsed)
-            names = _name(opened, NameKind.MODEL, model), _name(opened, NameKind.METER, meter)
+            names = (
+                _resolve_name(opened, NameKind.MODEL, model),
+                _resolve_name(opened, NameKind.METER, meter),
+            )
             lines.append(build(QuoteLine, *names, each.steps))
         quote = make_quote(
             opened.client.signer,
@@ -87,9 +90,12 @@ def make(
             cap=parsed.steps,
             valid_for_s=seconds,
         )
-        written = opened.written(quote.signed.cap, quote.signed.unit)
+        written = opened.format_amount(quote.signed.cap, quote.signed.unit)
     _print(
-        quote.hex(), _data(quote), f"This quote covers up to {written}.", as_json=options.as_json
+        quote.hex(),
+        _quote_json(quote),
+        f"This quote covers up to {written}.",
+        as_json=options.as_json,
     )
 
 
@@ -126,9 +132,9 @@ def exchange(
     given, _, taken = rate.partition("=")
     with options.session() as opened:
         accounts = opened.book.account(giving), opened.book.account(taking)
-        parsed = _of_account(opened, cap, accounts[0])
-        gives = _of_account(opened, [given], accounts[0])
-        takes = _of_account(opened, [taken], accounts[1])
+        parsed = _parse_account_amount(opened, cap, accounts[0])
+        gives = _parse_account_amount(opened, [given], accounts[0])
+        takes = _parse_account_amount(opened, [taken], accounts[1])
         quote = make_exchange_quote(
             opened.client.signer,
             opened.client.ledger_id,
@@ -142,14 +148,14 @@ def exchange(
         )
         signed = quote.signed
         offer = (
-            f"This quote gives {opened.written_for(signed.give, accounts[0])} for "
-            f"{opened.written_for(signed.take, accounts[1])}, up to "
-            f"{opened.written_for(signed.cap, accounts[0])} in total."
+            f"This quote gives {opened.format_for(signed.give, accounts[0])} for "
+            f"{opened.format_for(signed.take, accounts[1])}, up to "
+            f"{opened.format_for(signed.cap, accounts[0])} in total."
         )
     _print(quote.hex(), _exchange_data(quote), offer, as_json=options.as_json)
 
 
-def _name(opened: Session, kind: NameKind, text: str) -> NameId:
+def _resolve_name(opened: Session, kind: NameKind, text: str) -> NameId:
     """Resolves a registered name or its ID to the ID, preferring names that the signer registered.
 
     Raises:
@@ -157,7 +163,7 @@ def _name(opened: Session, kind: NameKind, text: str) -> NameId:
     """
     what = kind.name.lower()
     if not text or len(digits_of(text)) == 2 * ID_BYTES:
-        return NameId(id_of(what, text))
+        return NameId(parse_id(what, text))
     there = opened.client.names.find(kind, [text])
     own = [each for each in there if each.owner == opened.client.signer.principal]
     found = own or there
@@ -176,7 +182,9 @@ def _print(quote: str, data: dict[str, object], said: str, *, as_json: bool) -> 
     Report(data, quote).print(as_json=as_json)
 
 
-def _of_account(opened: Session, words: Sequence[str], account: AccountId) -> ParsedAmount:
+def _parse_account_amount(
+    opened: Session, words: Sequence[str], account: AccountId
+) -> ParsedAmount:
     """Parses an amount and, if the account's unit is known, checks that the amount is in that unit.
 
     The unit comes from the address book, or from the ledger if it is reachable. Otherwise, the
@@ -186,15 +194,17 @@ def _of_account(opened: Session, words: Sequence[str], account: AccountId) -> Pa
         InvalidArgument: The amount is invalid, has no unit, or has the wrong unit.
     """
     parsed = opened.amount_with_unit(words)
-    unit = opened.noted_unit_of(account)
+    unit = opened.cached_unit(account)
     if unit is None:
-        row = afterwards(
+        row = try_read(
             lambda: opened.client.accounts.get(account, deadline_s=_ANSWER_WITHIN_S), None
         )
         unit = None if row is None else row.unit
     if unit is None:
         return parsed
-    return opened.amount_in(words, unit, f"The account {opened.book.account_name(account)} holds")
+    return opened.parse_in_unit(
+        words, unit, f"The account {opened.book.account_name(account)} holds"
+    )
 
 
 def _require_same(what: str, one: ParsedAmount, other: ParsedAmount) -> None:
@@ -210,7 +220,7 @@ def show(quote: _Quote, as_json: JsonOption = False) -> None:
         signed = read.signed
         said = (
             f"{signed.give} minor units for each {signed.take}, up to {signed.cap} until "
-            f"{_end(read)}."
+            f"{_format_expiry(read)}."
         )
         Report(_exchange_data(read), said).print(as_json=as_json)
         return
@@ -219,9 +229,9 @@ def show(quote: _Quote, as_json: JsonOption = False) -> None:
         for line in read.signed.lines
     ]
     Report(
-        _data(read),
+        _quote_json(read),
         f"Up to {read.signed.cap} minor units for {read.signed.beneficiary.hex()} until "
-        f"{_end(read)}.",
+        f"{_format_expiry(read)}.",
         table=Table(("model", "meter", "tier", "region", "price per million>"), rows),
     ).print(as_json=as_json)
 
@@ -231,8 +241,8 @@ def check(quote: _Quote, as_json: JsonOption = False) -> None:
     """Verify a quote's signature offline."""
     read = _read(quote)
     read.verify()
-    data = _exchange_data(read) if isinstance(read, ExchangeQuote) else _data(read)
-    Report(data, f"Signed by {read.signed.key.hex()}, valid until {_end(read)}.").print(
+    data = _exchange_data(read) if isinstance(read, ExchangeQuote) else _quote_json(read)
+    Report(data, f"Signed by {read.signed.key.hex()}, valid until {_format_expiry(read)}.").print(
         as_json=as_json
     )
 
@@ -243,20 +253,20 @@ def _read(text: str) -> Quote | ExchangeQuote:
     return Quote.from_hex(text)
 
 
-def _end(quote: Quote | ExchangeQuote) -> str:
+def _format_expiry(quote: Quote | ExchangeQuote) -> str:
     return moment(quote.signed.not_after_ns)
 
 
-def _data(quote: Quote) -> dict[str, object]:
+def _quote_json(quote: Quote) -> dict[str, object]:
     signed = quote.signed
     return {
         "quote": quote.hex(),
-        **fields_of(quote, "id ledger=ledger_id"),
-        **fields_of(signed, "key beneficiary unit"),
+        **json_fields(quote, "id ledger=ledger_id"),
+        **json_fields(signed, "key beneficiary unit"),
         "cap": str(signed.cap),
         "not_after_ns": signed.not_after_ns,
         "lines": [
-            {**fields_of(line, "model meter tier region"), "price": str(line.price)}
+            {**json_fields(line, "model meter tier region"), "price": str(line.price)}
             for line in signed.lines
         ],
     }
@@ -265,8 +275,8 @@ def _data(quote: Quote) -> dict[str, object]:
 def _exchange_data(quote: ExchangeQuote) -> dict[str, object]:
     return {
         "quote": quote.hex(),
-        **fields_of(quote, "id ledger=ledger_id"),
-        **fields_of(quote.signed, "key giving=give_account taking=take_account taker"),
-        **steps_of(quote.signed, "give take cap"),
+        **json_fields(quote, "id ledger=ledger_id"),
+        **json_fields(quote.signed, "key giving=give_account taking=take_account taker"),
+        **json_amounts(quote.signed, "give take cap"),
         "not_after_ns": quote.signed.not_after_ns,
     }

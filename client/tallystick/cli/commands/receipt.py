@@ -8,20 +8,20 @@ from typing import Annotated, Any
 
 import typer
 
-from tallystick.cli.support.membership_file_matching import files_of, origin_in_restored
+from tallystick.cli.support.membership_file_matching import files_for_ledger, origin_in_restored
 from tallystick.cli.support.model_name_cache import NamedUsage, cached_usage, look_up_usage
 from tallystick.cli.support.options import JsonOption, Options, ProfileOption
-from tallystick.cli.support.output import CommandFailed, Report, fields_of, steps_of
-from tallystick.cli.support.posted_records import afterwards
+from tallystick.cli.support.output import CommandFailed, Report, json_amounts, json_fields
+from tallystick.cli.support.posted_records import try_read
 from tallystick.cli.support.record_descriptions import (
     Names,
     effect_phrase,
     is_estimate,
+    mark_rejected,
     record_accounts,
     record_phrase,
-    refused,
 )
-from tallystick.cli.support.record_fields import plain_effect, plain_fields
+from tallystick.cli.support.record_fields import effect_json, record_json
 from tallystick.cli.support.trusted_ledgers import TrustedLedgers
 from tallystick.errors import InvalidArgument
 from tallystick.texts.escaping import for_shell
@@ -72,12 +72,12 @@ def receipt(
         account_id = opened.book.account(account)
         found = opened.client.proofs.receipt(account_id, sequence, quorum=quorum)
         names = Names.of(opened, have_ids=True)
-        phrase = None if found is None else _phrase(found, names)
+        phrase = None if found is None else _describe_record(found, names)
         history = opened.client.node_history
         usage = None
         if found is not None:
             origin = Checkpoint.parse(found.checkpoint.text).origin
-            usage = afterwards(partial(look_up_usage, opened, account_id, found, origin), None)
+            usage = try_read(partial(look_up_usage, opened, account_id, found, origin), None)
     if found is None or phrase is None:
         raise CommandFailed(
             f"Record {sequence} not found in the history of {account}, or not visible to this key.",
@@ -90,7 +90,7 @@ def receipt(
         raise CommandFailed(f"Failed to write {path}: {error.strerror}.") from error
     endorsement = history.verify(found)
     options.print(
-        _report(found, phrase, endorsement, f"Written to {path}.", {"file": str(path)}, usage)
+        _build_report(found, phrase, endorsement, f"Written to {path}.", {"file": str(path)}, usage)
     )
 
 
@@ -135,23 +135,31 @@ def verify(
     trusted = TrustedLedgers(genesis or (), profile)
     files = [file] if other is None else [file, other]
     read = [_read(each) for each in files]
-    ledgers = trusted.pick([(each, origin) for each, (_, origin) in zip(files, read, strict=True)])
+    ledgers = trusted.match_geneses(
+        [(each, origin) for each, (_, origin) in zip(files, read, strict=True)]
+    )
     among, checked = [*ledgers, *trusted.given], []
     for path, (found, origin), ledger in zip(files, read, ledgers, strict=True):
-        endorsement = _endorsed(path, found, trusted.history(ledger, among, members), quorum)
-        for decisions in files_of(ledger, among, restored, origin_in_restored):
+        endorsement = _verify_signatures(
+            path, found, trusted.history(ledger, among, members), quorum
+        )
+        for decisions in files_for_ledger(ledger, among, restored, origin_in_restored):
             _require_not_discarded(found, decisions, ledger)
         usage = cached_usage(trusted.directory, found, origin)
         checked.append(
-            _Checked(path, found, endorsement, trusted.name(ledger), trusted.names(ledger), usage)
+            _VerifiedReceipt(
+                path, found, endorsement, trusted.name(ledger), trusted.names(ledger), usage
+            )
         )
         if other is not None and (destination := checked[-1].destination):
             trusted.require_one(destination)
-    (_alone(*checked) if other is None else _pair(*checked)).print(as_json=as_json)
+    (_single_receipt_report(*checked) if other is None else _verify_receipt_pair(*checked)).print(
+        as_json=as_json
+    )
 
 
 @dataclass(frozen=True, slots=True)
-class _Checked:
+class _VerifiedReceipt:
     """A verified receipt with the context needed to display it.
 
     `ledger_name` is set only for a remote ledger in the address book.
@@ -173,8 +181,8 @@ class _Checked:
         return None
 
     def report(self, summary: str, more: dict[str, Any]) -> Report:
-        phrase = _phrase(self.receipt, self.names)
-        return _report(
+        phrase = _describe_record(self.receipt, self.names)
+        return _build_report(
             self.receipt, phrase, self.endorsement, summary, {"verified": True} | more, self.usage
         )
 
@@ -190,7 +198,9 @@ class _Checked:
         ]
 
 
-def _endorsed(file: Path, read: SignedReceipt, history: History, quorum: int | None) -> Endorsement:
+def _verify_signatures(
+    file: Path, read: SignedReceipt, history: History, quorum: int | None
+) -> Endorsement:
     endorsement = None
     try:
         endorsement = history.verify(read)
@@ -211,7 +221,7 @@ def _endorsed(file: Path, read: SignedReceipt, history: History, quorum: int | N
     return endorsement
 
 
-def _alone(checked: _Checked) -> Report:
+def _single_receipt_report(checked: _VerifiedReceipt) -> Report:
     summary = f"Verified, on ledger {checked.ledger_name}." if checked.ledger_name else "Verified."
     destination = checked.destination
     if destination is None or not checked.receipt.outcome.is_ok:
@@ -224,7 +234,7 @@ def _alone(checked: _Checked) -> Report:
     return checked.report(summary, {"end_to_end": False})
 
 
-def _pair(one: _Checked, other: _Checked) -> Report:
+def _verify_receipt_pair(one: _VerifiedReceipt, other: _VerifiedReceipt) -> Report:
     """Verifies that two receipts form one cross-ledger payment and builds the report.
 
     Raises:
@@ -246,8 +256,8 @@ def _pair(one: _Checked, other: _Checked) -> Report:
     data = {
         "verified": True,
         "end_to_end": True,
-        **fields_of(crossing, "hold payer payee"),
-        **steps_of(crossing, "price amount"),
+        **json_fields(crossing, "hold payer payee"),
+        **json_amounts(crossing, "price amount"),
         "capture": capture.report("", {}).data,
         "transfer": transfer.report("", {}).data,
     }
@@ -305,7 +315,7 @@ def _read(file: Path) -> tuple[SignedReceipt, str]:
     return read, origin
 
 
-def _phrase(receipt: SignedReceipt, names: Names) -> list[tuple[str, str]]:
+def _describe_record(receipt: SignedReceipt, names: Names) -> list[tuple[str, str]]:
     effects = receipt.decoded_effects()
     sides = [side for each in effects for side in (each.debit_account, each.credit_account)]
     try:
@@ -316,13 +326,13 @@ def _phrase(receipt: SignedReceipt, names: Names) -> list[tuple[str, str]]:
     phrase = record_phrase(record, names, *sides)
     code = receipt.outcome.code
     return [
-        ("", str(phrase if code is Code.OK else refused(phrase, code))),
+        ("", str(phrase if code is Code.OK else mark_rejected(phrase, code))),
         *(("effect", str(effect_phrase(each, names))) for each in effects),
         *((word, f"{each.hex()}  {names.called(each)}".rstrip()) for word, each in accounts),
     ]
 
 
-def _report(
+def _build_report(
     receipt: SignedReceipt,
     phrase: list[tuple[str, str]],
     endorsement: Endorsement,
@@ -350,9 +360,9 @@ def _report(
         "kind": kind,
         "code": outcome.name,
         "fields": fields,
-        "estimated": is_estimate(afterwards(lambda: decode(receipt.record), None)),
+        "estimated": is_estimate(try_read(lambda: decode(receipt.record), None)),
         "usage": None if usage is None else usage.data,
-        "effects": [plain_effect(each) for each in effects],
+        "effects": [effect_json(each) for each in effects],
         "envelope_id": receipt.header.envelope_id.hex(),
         "signer": signer,
         "origin": tree.origin,
@@ -368,6 +378,6 @@ def _record(data: bytes) -> tuple[str, dict[str, Any]]:
     number = int.from_bytes(data[:2], "little")
     kind = Kind(number).name if number in set(Kind) else f"{number:#06x}"
     try:
-        return kind, plain_fields(decode(data))
+        return kind, record_json(decode(data))
     except LedgerError as error:
         return kind, {"unreadable": str(error)}

@@ -12,13 +12,19 @@ import typer
 from tallystick.cli.support.formatting import counted, moment
 from tallystick.cli.support.genesis_file import read_genesis
 from tallystick.cli.support.options import Options
-from tallystick.cli.support.output import Report, Table, steps_of
-from tallystick.cli.support.report_period import ZoneOption, period_of
-from tallystick.cli.support.session import Measure
+from tallystick.cli.support.output import Report, Table, json_amounts
+from tallystick.cli.support.report_period import ZoneOption, parse_period
+from tallystick.cli.support.session import UnitFormat
 from tallystick.errors import InvalidArgument
 from tallystick.prices.usage import Usage
 from tallystick.statements._evidence import Context, Evidence, collect, load, save
-from tallystick.statements._reconciliation import Call, Commission, Status, calls_of, commission_of
+from tallystick.statements._reconciliation import (
+    Call,
+    Commission,
+    Status,
+    compute_commission,
+    reconcile_calls,
+)
 from tallystick.statements._request_log import read_request_log
 from tallystick.texts.amounts import format_amount
 
@@ -77,7 +83,7 @@ def reconcile(
         raise InvalidArgument(
             "--save-evidence would overwrite the log.", advice="Use another file."
         )
-    period = period_of(since, until, zone)
+    period = parse_period(since, until, zone)
     # The log is read first, so that the ledger has the hold of each request in it.
     requests = read_request_log(log, period.zone) if log else []
     if evidence and genesis:
@@ -93,8 +99,10 @@ def reconcile(
         summary = f"Saved {counted(count, 'receipt')} to {save_evidence}."
         options.report({"file": str(save_evidence), "receipts": count}, summary)
         return
-    calls = calls_of(found, requests, range(period.from_ns, period.to_ns))
-    report = _report(found, calls, commission_of(found, period.to_ns), is_offline=bool(evidence))
+    calls = reconcile_calls(found, requests, range(period.from_ns, period.to_ns))
+    report = _build_report(
+        found, calls, compute_commission(found, period.to_ns), is_offline=bool(evidence)
+    )
     options.print(report)
     if not report.data["ok"]:
         raise typer.Exit(1)
@@ -105,18 +113,18 @@ def _fetch(options: Options, account: str, file: Path | None, quorum: int | None
         row = opened.client.accounts.get(opened.book.account(account))
         if row is None:
             raise LookupError(f"Account {account} not found, or not visible to this key")
-        measure = opened.measure(row.unit) or Measure("minor units", 0)
+        measure = opened.unit_format(row.unit) or UnitFormat("minor units", 0)
         found = collect(opened.client, row.account, measure.symbol, measure.exponent)
         if file is not None:
             save(opened.client, found, file, quorum)
     return found
 
 
-def _report(
+def _build_report(
     evidence: Evidence, calls: Sequence[Call], commission: Commission, *, is_offline: bool
 ) -> Report:
     context, counts = evidence.context, Counter(call.status for call in calls)
-    money = partial(_money, context)
+    money = partial(_format_amount, context)
     listed = [call for call in calls if call.status not in _UNLISTED]
     faults = [call for call in calls if call.status in _FAULTS]
     totals = {
@@ -137,7 +145,7 @@ def _report(
         **{name: str(amount) for name, amount in totals.items()},
         "commission": {
             "rate_per_million": commission.rate,
-            **steps_of(commission, "accrued collected"),
+            **json_amounts(commission, "accrued collected"),
             "due": str(due),
             "overcollections": [
                 {"sequence": sequence, "excess": str(excess)}
@@ -165,10 +173,12 @@ def _report(
     parts = [f"{counts[each]} {each.replace('_', ' ')}" for each in Status if counts[each]]
     verdict = "Reconciled" if data["ok"] else "NOT RECONCILED"
     summary = f"{verdict}: {', '.join(parts) or 'no calls'}."
-    return Report(data, summary, facts, Table(_COLUMNS, [_row(call, context) for call in listed]))
+    return Report(
+        data, summary, facts, Table(_COLUMNS, [_call_row(call, context) for call in listed])
+    )
 
 
-def _money(context: Context, amount: int) -> str:
+def _format_amount(context: Context, amount: int) -> str:
     return format_amount(amount, context.symbol, context.exponent)
 
 
@@ -176,8 +186,8 @@ def _request_id(call: Call) -> str:
     return call.hold.hex() or call.requests[0].request_id
 
 
-def _row(call: Call, context: Context) -> tuple[str, ...]:
-    refund = f"{_money(context, call.refunded)} refunded" if call.refunded else ""
+def _call_row(call: Call, context: Context) -> tuple[str, ...]:
+    refund = f"{_format_amount(context, call.refunded)} refunded" if call.refunded else ""
     usages = (("logged", call.logged), ("captured", call.captured))
     counts = (f"{side} {str(usage).replace(',', ', ')}" for side, usage in usages if usage)
     notes = (call.reason, *counts, "estimated usage" if call.is_estimate else "", refund)
@@ -185,8 +195,8 @@ def _row(call: Call, context: Context) -> tuple[str, ...]:
         call.status.replace("_", " "),
         _request_id(call),
         str(call.requests[0].line) if call.requests else "",
-        _money(context, call.paid),
-        "" if call.shortfall is None else _money(context, call.shortfall),
+        _format_amount(context, call.paid),
+        "" if call.shortfall is None else _format_amount(context, call.shortfall),
         "; ".join(filter(None, notes)),
     )
 
@@ -206,6 +216,6 @@ def _call_data(call: Call, context: Context) -> dict[str, Any]:
         "logged": counts(call.logged),
         "captured": counts(call.captured),
         "estimated": call.is_estimate,
-        **steps_of(call, "paid refunded"),
+        **json_amounts(call, "paid refunded"),
         "missing": None if call.shortfall is None else str(call.shortfall),
     }

@@ -8,16 +8,16 @@ import typer
 
 from tallystick.cli.support.formatting import counted
 from tallystick.cli.support.options import Options
-from tallystick.cli.support.output import Table, fields_of
+from tallystick.cli.support.output import Table, json_fields
 from tallystick.cli.support.report_period import (
     AccountsOption,
     FromOption,
     PrincipalOption,
     ToOption,
     ZoneOption,
-    accounts_of,
-    owner_of,
-    period_of,
+    owner_selector,
+    parse_period,
+    resolve_accounts,
 )
 from tallystick.texts.timestamps import format_instant
 
@@ -37,9 +37,9 @@ def repeated(
 
     Pass all of an owner's accounts, because reuse across two of them also counts.
     """
-    period = period_of(start, end, zone)
-    with options.session(owner=owner_of(account, principal)) as opened:
-        accounts = accounts_of(opened, account, principal)
+    period = parse_period(start, end, zone)
+    with options.session(owner=owner_selector(account, principal)) as opened:
+        accounts = resolve_accounts(opened, account, principal)
         until_ns = period.to_ns if end else 0
         found = opened.client.history.repeated(
             *accounts, since_ns=period.from_ns, until_ns=until_ns
@@ -50,7 +50,7 @@ def repeated(
                 str(use.sequence),
                 format_instant(use.timestamp_ns, period.zone),
                 use.kind.name,
-                opened.written_for(use.amount, use.account),
+                opened.format_for(use.amount, use.account),
                 opened.book.account_name(use.account),
             )
             for each in found
@@ -61,7 +61,7 @@ def repeated(
             "reference": str(each.reference),
             "uses": [
                 {
-                    **fields_of(use, "sequence timestamp_ns kind"),
+                    **json_fields(use, "sequence timestamp_ns kind"),
                     "amount": str(use.amount),
                     "unique": use.unique,
                     "account": use.account.hex(),

@@ -7,8 +7,8 @@ import typer
 from tallystick.cli.support.formatting import counted
 from tallystick.cli.support.options import Options
 from tallystick.cli.support.output import Table
-from tallystick.cli.support.record_fields import plain_fields, text_of
-from tallystick.cli.support.report_period import owner_of
+from tallystick.cli.support.record_fields import format_fields, record_json
+from tallystick.cli.support.report_period import owner_selector
 from tallystick.errors import InvalidArgument
 from tallystick.texts.address_book import AddressBook
 from tallystick.texts.hexadecimal import bytes_of
@@ -40,30 +40,30 @@ def rows(
     if kind not in _KINDS:
         raise InvalidArgument(f"Unknown state table: {kind!r}.", advice=f"Use {', '.join(_KINDS)}.")
     row_type = _KINDS[kind]
-    with options.session(owner=owner_of(None, principal)) as opened:
-        names = _names(opened.book)
+    with options.session(owner=owner_selector(None, principal)) as opened:
+        names = _names_by_id(opened.book)
         if ids:
             known = {name: digits for digits, name in names.items()}
-            keys = [_key(row_type, known.get(text, text)) for text in ids]
+            keys = [_parse_key(row_type, known.get(text, text)) for text in ids]
             found = opened.client.rows.get(row_type, keys)
         else:
             found = list(opened.client.rows(row_type, principal or None, unit=unit or None))
-        fields = [plain_fields(row) for row in found if row is not None]
+        fields = [record_json(row) for row in found if row is not None]
     texts = [
-        text_of({name: names.get(str(value), value) for name, value in each.items()})
+        format_fields({name: names.get(str(value), value) for name, value in each.items()})
         for each in fields
     ]
     table = Table((kind,), [(text,) for text in texts])
     options.report({"rows": fields}, f"{counted(len(fields), 'row')}.", table=table)
 
 
-def _key(row_type: type[Row], text: str) -> bytes | int:
+def _parse_key(row_type: type[Row], text: str) -> bytes | int:
     """Parses a row's primary key, as a number or as hex depending on the row type."""
     is_number = next(iter(row_type.LAYOUT.fields.values())).is_number
     return int(text) if is_number and text.isdecimal() else bytes_of(text)
 
 
-def _names(book: AddressBook) -> dict[str, str]:
+def _names_by_id(book: AddressBook) -> dict[str, str]:
     return {
         **{entry.id.hex(): name for name, entry in book.units.items()},
         **{entry.id.hex(): name for name, entry in book.accounts.items()},

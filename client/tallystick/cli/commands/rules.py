@@ -5,7 +5,7 @@ from typing import Annotated
 
 import typer
 
-from tallystick.cli.support.approvals_file import VERSION, collect
+from tallystick.cli.support.approvals_file import VERSION, collect_approvals
 from tallystick.cli.support.formatting import counted
 from tallystick.cli.support.options import (
     JsonOption,
@@ -13,7 +13,7 @@ from tallystick.cli.support.options import (
     ProfileOption,
     session,
 )
-from tallystick.cli.support.output import Report, Table, fields_of
+from tallystick.cli.support.output import Report, Table, json_fields
 from tallystick.cli.support.session import Session
 from tallystick.errors import InvalidArgument
 from tallystick.resources.rules import NONE_LOST, Lost, RulesState
@@ -45,7 +45,7 @@ def show(profile: ProfileOption = None, as_json: JsonOption = False) -> None:
         for each in state.nodes
     ]
     Report(
-        _data(state),
+        _state_json(state),
         follows + more,
         table=Table(("node>", "address", "follows>", "knows>"), rows),
     ).print(as_json=as_json)
@@ -79,10 +79,10 @@ def upgrade(
         state = opened.client.rules()
         version = state.version + 1
         report = (
-            _change_over(opened, file, version, frozenset(lost or ()))
+            _run_upgrade(opened, file, version, frozenset(lost or ()))
             if version <= rules.NEWEST
             else Report(
-                _data(state),
+                _state_json(state),
                 f"The ledger uses rules version {state.version}. This is the newest that "
                 "this release supports.",
             )
@@ -128,7 +128,7 @@ def quorum(
     options.signed(receipt, done, quorum=operators)
 
 
-def _change_over(opened: Session, file: Path | None, version: int, lost: frozenset[int]) -> Report:
+def _run_upgrade(opened: Session, file: Path | None, version: int, lost: frozenset[int]) -> Report:
     client = opened.client
     own = {VERSION: client.rules.approve(version)}
     if lost:
@@ -137,7 +137,7 @@ def _change_over(opened: Session, file: Path | None, version: int, lost: frozens
     genesis = client.genesis
     quorum = 1 if genesis is None else genesis.operator_quorum
     if genesis is not None and file is not None:
-        approvals = collect(file, own, genesis, version)
+        approvals = collect_approvals(file, own, genesis, version)
     elif quorum > 1:
         raise InvalidArgument(
             f"A rules upgrade needs the approval of {quorum} operators.",
@@ -147,7 +147,7 @@ def _change_over(opened: Session, file: Path | None, version: int, lost: frozens
     count = min(map(len, approvals.values()))
     if count < quorum:
         options = "".join(f" --lost {each}" for each in sorted(lost))
-        return _awaiting(file, version, count, quorum, options)
+        return _pending_report(file, version, count, quorum, options)
     named = Lost(lost, tuple(approvals[lost])) if lost else NONE_LOST
     state = client.rules.upgrade(version, approvals[VERSION], lost=named)
     late = ", ".join(state.behind(version))
@@ -156,10 +156,12 @@ def _change_over(opened: Session, file: Path | None, version: int, lost: frozens
     if version < rules.NEWEST:
         again = "" if file is None else ", with a new file,"
         follows += f" Run the command again{again} for version {version + 1}."
-    return Report(_data(state), follows)
+    return Report(_state_json(state), follows)
 
 
-def _awaiting(file: Path | None, version: int, count: int, quorum: int, options: str) -> Report:
+def _pending_report(
+    file: Path | None, version: int, count: int, quorum: int, options: str
+) -> Report:
     return Report(
         {"version": version, "approved": count, "needed": quorum, "file": str(file)},
         f"{count} of {quorum} operators {'has' if count == 1 else 'have'} approved version "
@@ -168,11 +170,11 @@ def _awaiting(file: Path | None, version: int, count: int, quorum: int, options:
     )
 
 
-def _data(state: RulesState) -> dict[str, object]:
+def _state_json(state: RulesState) -> dict[str, object]:
     return {
         "version": state.version,
         "nodes": [
-            fields_of(
+            json_fields(
                 each,
                 "raft_id address software=version version=rules_version "
                 "newest=newest_rules_version",

@@ -18,15 +18,15 @@ from tallystick.cli.support.cited_records import find_own_record
 from tallystick.cli.support.formatting import counted
 from tallystick.cli.support.options import Options, receipt_data
 from tallystick.cli.support.output import Report, Table, describe
-from tallystick.cli.support.posted_records import afterwards, readable_record
+from tallystick.cli.support.posted_records import readable_record, try_read
 from tallystick.cli.support.record_descriptions import (
     Names,
     effect_phrase,
     is_estimate,
+    mark_rejected,
     record_phrase,
-    refused,
 )
-from tallystick.cli.support.record_fields import RawOption, plain_effect, plain_fields, text_of
+from tallystick.cli.support.record_fields import RawOption, effect_json, format_fields, record_json
 from tallystick.cli.support.session import Owns, Session
 from tallystick.errors import AccessDenied, InvalidArgument, ProtocolError
 from tallystick.keys.keyfile import Signer
@@ -72,18 +72,18 @@ def show(
     affected your account.
     """
     by = _parse(what)
-    with options.session(owner=_reader_of(by)) as opened:
+    with options.session(owner=_reader_matcher(by)) as opened:
         whose = opened.book.principal(principal) if principal else None
         info, absence = _find(opened, by, whose)
         if info.presence is not Presence.FOUND:
             own = None
             if info.presence is Presence.NOT_YOURS and isinstance(by, int):
-                own = afterwards(partial(_account_view, opened, by, is_raw=raw), None)
+                own = try_read(partial(_account_view, opened, by, is_raw=raw), None)
             report = own or Report({"presence": info.presence.name}, absence)
         else:
             names = Names.of(opened)
-            bills = {} if raw else _bills(opened, info)
-            report = _report(info, names, bills, is_raw=raw)
+            bills = {} if raw else _describe_charges(opened, info)
+            report = _build_report(info, names, bills, is_raw=raw)
     options.print(report)
 
 
@@ -106,7 +106,7 @@ def _account_view(opened: Session, sequence: int, *, is_raw: bool) -> Report | N
     return Report(data, summary, table=table)
 
 
-def _reader_of(by: EnvelopeId | SequenceNumber) -> Owns:
+def _reader_matcher(by: EnvelopeId | SequenceNumber) -> Owns:
     """Returns a predicate that matches the keys allowed to read the envelope."""
 
     def reads(opened: Session, signer: Signer) -> bool:
@@ -139,20 +139,20 @@ def _find(
         return _find_record(opened, by)
     if whose is not None:
         info = opened.client.get_envelope(by, principal=whose)
-        return info, _absence(info, f" of {opened.book.principal_name(whose)}")
+        return info, _not_found_message(info, f" of {opened.book.principal_name(whose)}")
     try:
         info = opened.client.get_envelope(by, principal=ANYBODY)
-        return info, _absence(info)
+        return info, _not_found_message(info)
     except (AccessDenied, ProtocolError):  # older nodes search only this key's envelopes
         info = opened.client.get_envelope(by)
     if info.presence is Presence.NEVER:
         return EnvelopeInfo(Presence.NOT_YOURS), (
             f"No envelope of yours has this id; another principal's may. {_WHO_CAN}"
         )
-    return info, _absence(info, " of yours")
+    return info, _not_found_message(info, " of yours")
 
 
-def _absence(info: EnvelopeInfo, whose: str = "") -> str:
+def _not_found_message(info: EnvelopeInfo, whose: str = "") -> str:
     return _ABSENT.get(info.presence, "").format(of=whose)
 
 
@@ -166,21 +166,23 @@ def _find_record(opened: Session, number: SequenceNumber) -> tuple[EnvelopeInfo,
     return info, f"The ledger has no record {number} yet."
 
 
-def _bills(opened: Session, info: EnvelopeInfo) -> dict[int, str]:
+def _describe_charges(opened: Session, info: EnvelopeInfo) -> dict[int, str]:
     heads = list(islice(Envelope.parse(info.envelope).heads(), _SHOWN))
-    records = {head.index: afterwards(partial(decode, bytes(head.data)), None) for head in heads}
+    records = {head.index: try_read(partial(decode, bytes(head.data)), None) for head in heads}
     bills = Bills(opened)
-    bills.learn(records.values())
+    bills.load_terms(records.values())
     for index, record in records.items():
         if isinstance(record, Capture) and record.usage and bills.model(record) is None:
             sequence = index + (0 if info.receipt is None else info.receipt.sequence)
-            if found := afterwards(partial(find_own_record, opened, sequence), None):
-                bills.learn_from_history(found[0], [found[1]])
+            if found := try_read(partial(find_own_record, opened, sequence), None):
+                bills.load_terms_from_history(found[0], [found[1]])
     at_ns = TimestampNs(0 if info.receipt is None else info.receipt.timestamp_ns)
     return {index: bills.describe(record, at_ns) for index, record in records.items()}
 
 
-def _report(info: EnvelopeInfo, names: Names, bills: Mapping[int, str], *, is_raw: bool) -> Report:
+def _build_report(
+    info: EnvelopeInfo, names: Names, bills: Mapping[int, str], *, is_raw: bool
+) -> Report:
     envelope = Envelope.parse(info.envelope)
     header = envelope.header
     records = [record_data(head.index, bytes(head.data), info) for head in envelope.heads()]
@@ -193,7 +195,7 @@ def _report(info: EnvelopeInfo, names: Names, bills: Mapping[int, str], *, is_ra
         "receipt": None if info.receipt is None else receipt_data(info.receipt),
         "error": None if info.refusal is None else describe(info.refusal),
         "records": records,
-        "effects": [plain_effect(effect) for effect in info.effects],
+        "effects": [effect_json(effect) for effect in info.effects],
     }
     if info.refusal is not None:
         summary = f"Committed, but not executed: {info.refusal.details}"
@@ -212,22 +214,25 @@ def _report(info: EnvelopeInfo, names: Names, bills: Mapping[int, str], *, is_ra
             ("signer", header.signer.hex()),
             ("sequence", "-" if info.receipt is None else str(info.receipt.sequence)),
         ],
-        _raw_table(records, info) if is_raw else _table(envelope, records, info, names, bills),
+        _raw_table(records, info)
+        if is_raw
+        else _records_table(envelope, records, info, names, bills),
     )
 
 
 def _raw_table(records: list[dict[str, Any]], info: EnvelopeInfo) -> Table:
     rows = [
-        (str(record["index"]), record["kind"], record["code"], text_of(record["fields"]))
+        (str(record["index"]), record["kind"], record["code"], format_fields(record["fields"]))
         for record in records[:_SHOWN]
     ]
     rows += [
-        ("", "effect", effect.cause.name, text_of(plain_fields(effect))) for effect in info.effects
+        ("", "effect", effect.cause.name, format_fields(record_json(effect)))
+        for effect in info.effects
     ]
     return Table(("record>", "kind", "result", "fields"), rows)
 
 
-def _table(
+def _records_table(
     envelope: Envelope,
     records: list[dict[str, Any]],
     info: EnvelopeInfo,
@@ -262,7 +267,7 @@ def record_line(index: int, data: bytes, info: EnvelopeInfo, names: Names, code:
         return f"unreadable record: {error}"
     result = Code[code] if code in Code.__members__ else Code.OK
     if result is not Code.OK:
-        return str(refused(phrase, result))
+        return str(mark_rejected(phrase, result))
     missing = 0 if info.receipt is None else info.receipt[index].detail
     return f"{phrase} (waits for {counted(missing, 'more operator')})" if missing else str(phrase)
 
@@ -271,7 +276,7 @@ def record_data(index: int, data: bytes, info: EnvelopeInfo) -> dict[str, Any]:
     """Returns one record of an envelope and its result as JSON data."""
     number = int.from_bytes(data[:2], "little")
     try:
-        fields = plain_fields(decode(data))
+        fields = record_json(decode(data))
     except LedgerError as error:
         fields = {"unreadable": str(error)}
     result = None if info.receipt is None else info.receipt[index]
@@ -285,5 +290,5 @@ def record_data(index: int, data: bytes, info: EnvelopeInfo) -> dict[str, Any]:
         "code": code,
         "detail": 0 if result is None else result.detail,
         "fields": fields,
-        "estimated": is_estimate(afterwards(partial(decode, data), None)),
+        "estimated": is_estimate(try_read(partial(decode, data), None)),
     }

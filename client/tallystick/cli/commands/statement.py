@@ -22,15 +22,15 @@ from tallystick.cli.support.report_period import (
     RebuildOption,
     ToOption,
     ZoneOption,
-    accounts_of,
     names_of_grants,
-    owner_of,
-    period_of,
-    projection,
-    texts_of,
+    open_projection,
+    owner_selector,
+    parse_period,
+    resolve_accounts,
+    resolve_name_ids,
 )
 from tallystick.cli.support.session import Session
-from tallystick.cli.support.statement_layout import Sheet
+from tallystick.cli.support.statement_layout import StatementFormatter
 from tallystick.statements.projection_sync import Compared, compare, follow
 from tallystick.statements.sqlite_projection import Projection
 from tallystick.statements.statement import BREAKDOWNS, Flow, Statement
@@ -65,10 +65,10 @@ def statement(
     The balances are checked against the ledger on every run. Exits with code 1 if they do not
     reconcile.
     """
-    period = period_of(start, end, zone)
-    with options.session(owner=owner_of(account, principal)) as opened:
-        accounts = accounts_of(opened, account, principal, period)
-        with projection(opened, accounts, rebuild=rebuild) as kept:
+    period = parse_period(start, end, zone)
+    with options.session(owner=owner_selector(account, principal)) as opened:
+        accounts = resolve_accounts(opened, account, principal, period)
+        with open_projection(opened, accounts, rebuild=rebuild) as kept:
             compared = compare(opened.client, kept, accounts)
             made = [
                 kept.statement(each, period.from_ns, period.to_ns, log_time_ns=compared.log_time_ns)
@@ -76,7 +76,7 @@ def statement(
             ]
             names = Names.of(opened)
             names.more = names_of_grants(opened, kept, accounts, period)
-        options.print(_report(opened, made, compared, period, names, details=details))
+        options.print(_build_report(opened, made, compared, period, names, details=details))
         if not _is_right(made, compared):
             raise CommandFailed(
                 "The statement does not reconcile with the ledger.",
@@ -89,8 +89,8 @@ def follow_accounts(
     options: Options, account: AccountsOption = None, principal: PrincipalOption = ""
 ) -> None:
     """Keep the local history cache current until interrupted, so that bills start from it."""
-    with options.session(owner=owner_of(account, principal)) as opened:
-        accounts = accounts_of(opened, account, principal)
+    with options.session(owner=owner_selector(account, principal)) as opened:
+        accounts = resolve_accounts(opened, account, principal)
         path = opened.directory / FILE_NAME
         with Projection(path, opened.client.ledger_id) as kept:
             options.report(
@@ -104,7 +104,7 @@ def _is_right(made: list[Statement], compared: Compared) -> bool:
     return all(each.adds_up for each in made) and not compared.differing
 
 
-def _report(
+def _build_report(
     opened: Session,
     made: list[Statement],
     compared: Compared,
@@ -118,7 +118,7 @@ def _report(
         "differing_from_ledger": [each.hex() for each in compared.differing],
         "is_right": _is_right(made, compared),
     }
-    texts = texts_of(opened, _names_in(made)) if details else {}
+    texts = resolve_name_ids(opened, _referenced_names(made)) if details else {}
     count = sum(each.movements.count for each in made)
     state = "final" if all(each.is_final for each in made) else "so far"
     word = "add up" if data["is_right"] else "DO NOT ADD UP"
@@ -126,11 +126,11 @@ def _report(
         data,
         f"{len(made)} account{'' if len(made) == 1 else 's'}, {count} movements, {state}: "
         f"they {word} to the last unit.",
-        tables=[_table(names, each, texts, period, details=details) for each in made],
+        tables=[_statement_table(names, each, texts, period, details=details) for each in made],
     )
 
 
-def _table(
+def _statement_table(
     names: Names,
     made: Statement,
     texts: Mapping[bytes, str],
@@ -142,7 +142,7 @@ def _table(
 
     Piped rows each include the account and the unit.
     """
-    sheet = Sheet(made, names, texts, period.zone)
+    sheet = StatementFormatter(made, names, texts, period.zone)
     keys = [
         by
         for by in BREAKDOWNS
@@ -153,16 +153,16 @@ def _table(
         list(sheet.rows(keys, with_usage=details)),
         title=sheet.title,
         note=sheet.end,
-        piped=_lines(names, made, texts, keys, with_usage=details),
+        piped=_statement_rows(names, made, texts, keys, with_usage=details),
     )
 
 
-def _names_in(made: list[Statement]) -> set[bytes]:
+def _referenced_names(made: list[Statement]) -> set[bytes]:
     models = {bytes.fromhex(model) for each in made for model in each.flows["model"]}
     return models.union(*(name for each in made for name in each.usage))
 
 
-def _lines(
+def _statement_rows(
     names: Names,
     made: Statement,
     texts: Mapping[bytes, str],

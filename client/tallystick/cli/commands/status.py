@@ -6,9 +6,9 @@ from typing import Annotated, Any
 import typer
 
 from tallystick.cli.support.cluster_health import DAY_S, ClusterHealth, Probe, probe_all
-from tallystick.cli.support.formatting import counted, duration
+from tallystick.cli.support.formatting import counted, format_duration
 from tallystick.cli.support.options import Options
-from tallystick.cli.support.output import CommandFailed, Table, age, fields_of
+from tallystick.cli.support.output import CommandFailed, Table, format_age, json_fields
 from tallystick.cli.support.renewals_due import renewals_due
 from tallystick.profile import find_profile
 from tallystick.reading.node_status import NodeStatus
@@ -67,7 +67,7 @@ def status(
     facts, summary = [("profile", str(find_profile(options.profile) or "environment"))], ""
     window_ns = max((node["reference_window_ns"] for node in answering), default=0)
     if window_ns:
-        facts.append(("idempotency keys", f"kept for {duration(window_ns)}"))
+        facts.append(("idempotency keys", f"kept for {format_duration(window_ns)}"))
     if digest:
         data["digests_agree"], summary = compare_digests(answering, len(nodes))
         facts += [(f"node {node['raft_id']}", node["state_digest"]) for node in answering]
@@ -77,7 +77,8 @@ def status(
         summary += f" Found {counted(len(problems), 'problem')}."
     options.report(
         data,
-        f"{len(answering)} of {len(nodes)} nodes respond, {_led(leader, answering)}.{summary}",
+        f"{len(answering)} of {len(nodes)} nodes respond, "
+        f"{_describe_leader(leader, answering)}.{summary}",
         [*facts, *_health_facts(health), *(("problem", each) for each in problems)],
         Table(
             ("node", "address", "role", "term>", "commit>", "next sequence>", "accounts>"),
@@ -105,7 +106,7 @@ def _node_data(probe: Probe, health: ClusterHealth) -> dict[str, Any]:
     if probe.status is None:
         return {"address": probe.address, "error": probe.error and probe.error.code}
     details = health.details.get(probe.status.raft_id)
-    return _data(probe.status) | {
+    return _status_json(probe.status) | {
         "ready": not probe.not_ready,
         "not_ready": probe.not_ready or None,
         "lag_entries": health.lag[probe.status.raft_id],
@@ -117,7 +118,7 @@ def _health_facts(health: ClusterHealth) -> list[tuple[str, str]]:
     taking_part = f"{len(health.active)} of {counted(len(health.voters), 'voter')} taking part"
     quorum = f"{'yes' if health.has_quorum else 'NO'}: {taking_part}, {health.majority} needed"
     lag = {raft_id: f"{entries:,}" for raft_id, entries in health.lag.items()}
-    facts = [("quorum", quorum), ("lag in entries", _by_node(lag))]
+    facts = [("quorum", quorum), ("lag in entries", _format_per_node(lag))]
     if details := health.details.items():
         alarms = {raft_id: ", ".join(each.alarms) for raft_id, each in details if each.alarms}
         disks = {raft_id: f"{each.disk_free_bytes / 2**30:,.1f} GiB" for raft_id, each in details}
@@ -127,17 +128,20 @@ def _health_facts(health: ClusterHealth) -> list[tuple[str, str]]:
         }
         age_s = health.backup_age_s
         facts += [
-            ("alarms", _by_node(alarms) or "none"),
-            ("free disk", _by_node(disks)),
-            ("certificates", _by_node(days)),
-            ("last backup", "none reported" if age_s is None else f"{age(age_s * 10**9)} ago"),
+            ("alarms", _format_per_node(alarms) or "none"),
+            ("free disk", _format_per_node(disks)),
+            ("certificates", _format_per_node(days)),
+            (
+                "last backup",
+                "none reported" if age_s is None else f"{format_age(age_s * 10**9)} ago",
+            ),
         ]
     if health.unchecked:
-        facts.append(("no details", _by_node(health.unchecked)))
+        facts.append(("no details", _format_per_node(health.unchecked)))
     return facts
 
 
-def _by_node(values: dict[int, str]) -> str:
+def _format_per_node(values: dict[int, str]) -> str:
     """Formats one value per node, listing nodes with the same value together."""
     nodes: dict[str, list[str]] = {}
     for raft_id, value in sorted(values.items()):
@@ -148,7 +152,7 @@ def _by_node(values: dict[int, str]) -> str:
     )
 
 
-def _led(leader: int | None, nodes: list[dict[str, Any]]) -> str:
+def _describe_leader(leader: int | None, nodes: list[dict[str, Any]]) -> str:
     """Describes which node is the leader, according to the nodes that responded.
 
     The leader itself may be unreachable or missing from the profile.
@@ -184,14 +188,14 @@ def compare_digests(nodes: list[dict[str, Any]], node_count: int) -> tuple[bool 
     return True, " State digests agree."
 
 
-def _data(status: NodeStatus) -> dict[str, Any]:
+def _status_json(status: NodeStatus) -> dict[str, Any]:
     return {
-        **fields_of(status, "raft_id address role term"),
+        **json_fields(status, "raft_id address role term"),
         "leader": status.leader_raft_id or None,
-        **fields_of(status, "last_index commit_index applied_index next_sequence log_time_ns"),
-        **fields_of(status, "tree_size tree_root"),
+        **json_fields(status, "last_index commit_index applied_index next_sequence log_time_ns"),
+        **json_fields(status, "tree_size tree_root"),
         "state_digest": status.state_digest.hex() or None,
-        **fields_of(status, "ledger_id accounts=account_count open_holds=open_hold_count"),
-        **fields_of(status, "live_ids=live_id_count signatures_verified log_syncs uptime_ms"),
-        **fields_of(status, "version rules_version reference_window_ns"),
+        **json_fields(status, "ledger_id accounts=account_count open_holds=open_hold_count"),
+        **json_fields(status, "live_ids=live_id_count signatures_verified log_syncs uptime_ms"),
+        **json_fields(status, "version rules_version reference_window_ns"),
     }

@@ -15,11 +15,11 @@ import typer
 
 from tallystick.cli.commands.show import record_data, record_line
 from tallystick.cli.support.formatting import counted, moment
-from tallystick.cli.support.keyring import key_name, key_named
+from tallystick.cli.support.keyring import key_name, resolve_key
 from tallystick.cli.support.options import Options
-from tallystick.cli.support.output import Report, Table, fields_of
+from tallystick.cli.support.output import Report, Table, json_fields
 from tallystick.cli.support.record_descriptions import Names
-from tallystick.cli.support.report_period import Period, ZoneOption, period_of
+from tallystick.cli.support.report_period import Period, ZoneOption, parse_period
 from tallystick.cli.support.session import Session
 from tallystick.errors import InvalidArgument, TallystickError
 from tallystick.limits import MAX_PAGE_READS
@@ -78,7 +78,7 @@ def reads(
     Requires an operator or auditor key. Queries every node in the profile, and exits with code 5 if
     none is reachable.
     """
-    period = period_of(since, until, zone)
+    period = parse_period(since, until, zone)
     if account and principal:
         raise InvalidArgument("--account and --principal are mutually exclusive.")
     with options.session() as opened:
@@ -87,13 +87,13 @@ def reads(
             about = opened.book.principal(principal)
         wanted: dict[str, Any] = {
             "about": about,
-            "key": key_named(opened.directory, reader) if reader else None,
+            "key": resolve_key(opened.directory, reader) if reader else None,
             "since_ns": period.from_ns,
             "until_ns": period.to_ns if until else 0,
             "oldest_first": oldest,
         }
-        trails = [reads_of_node(opened, each, limit, wanted) for each in opened.client.endpoints]
-        options.print(_report(opened, trails, limit, period, oldest=oldest))
+        trails = [fetch_audit_log(opened, each, limit, wanted) for each in opened.client.endpoints]
+        options.print(_build_report(opened, trails, limit, period, oldest=oldest))
 
 
 @app.command()
@@ -106,7 +106,7 @@ def operators(
     zone: ZoneOption = "UTC",
 ) -> None:
     """List every record signed by an operator. Requires an operator or auditor key."""
-    period = period_of(since, until, zone)
+    period = parse_period(since, until, zone)
     with options.session() as opened:
         names = Names.of(opened)
         acts = opened.client.trail.operators(oldest_first=oldest)
@@ -116,7 +116,7 @@ def operators(
             number, operator, signer = (str(data[name]) for name in _COLUMNS)
             time = format_instant(data["timestamp_ns"], period.zone)
             piped.append((number, time, operator, signer, data["kind"], data["code"], phrase))
-            who = _short(key_name(opened.directory, PublicKey(bytes.fromhex(signer))))
+            who = _abbreviate_key(key_name(opened.directory, PublicKey(bytes.fromhex(signer))))
             shown.append((number, time, operator, who, phrase))
     options.report(
         {"records": [data for data, _ in found]},
@@ -171,7 +171,7 @@ class NodeReads:
         }
 
 
-def reads_of_node(opened: Session, address: str, limit: int, wanted: dict[str, Any]) -> NodeReads:
+def fetch_audit_log(opened: Session, address: str, limit: int, wanted: dict[str, Any]) -> NodeReads:
     found: list[AuditRead] = []
     try:
         # Fail fast if the node is down; the read itself would be retried for several seconds.
@@ -189,7 +189,7 @@ def reads_of_node(opened: Session, address: str, limit: int, wanted: dict[str, A
         return NodeReads(address, error=error)
 
 
-def _report(
+def _build_report(
     opened: Session, trails: Sequence[NodeReads], limit: int, period: Period, *, oldest: bool
 ) -> Report:
     """Merges the nodes' audit logs into one report, ordered by time.
@@ -205,20 +205,22 @@ def _report(
     merged = merge(*each_node, key=lambda each: each[1].timestamp_ns, reverse=not oldest)
     shown = list(islice(merged, limit))
     rows, piped = [], []
-    asked = with_names([read.asked for _, read in shown], opened.book)
+    asked = replace_ids_with_names([read.asked for _, read in shown], opened.book)
     for (node, read), text in zip(shown, asked, strict=True):
         outcome = "answered" if read.answered else "refused"
         time = format_instant(read.timestamp_ns, period.zone)
         who = key_name(opened.directory, read.key)
         what = f"{read.method} {text}"
         piped.append((time, str(node), read.key.hex(), read.method, outcome, read.asked))
-        rows.append((time, str(node), _short(who), what if read.answered else f"{what}: refused"))
+        rows.append(
+            (time, str(node), _abbreviate_key(who), what if read.answered else f"{what}: refused")
+        )
     return Report(
         {
-            "reads": [{"node": node, **_data(read)} for node, read in shown],
+            "reads": [{"node": node, **_entry_json(read)} for node, read in shown],
             "nodes": [each.data() for each in trails],
         },
-        " ".join((f"{counted(len(shown), 'read')}.", *_missing(opened, trails))),
+        " ".join((f"{counted(len(shown), 'read')}.", *_gap_warnings(opened, trails))),
         [
             (f"node {page.raft_id}", f"complete since {moment(page.complete_since_ns)}")
             for page, _ in answers
@@ -227,7 +229,7 @@ def _report(
     )
 
 
-def _missing(opened: Session, trails: Sequence[NodeReads]) -> Iterator[str]:
+def _gap_warnings(opened: Session, trails: Sequence[NodeReads]) -> Iterator[str]:
     """Yields a warning for each node whose audit log is missing from the report."""
     for each in trails:
         if each.error is not None:
@@ -238,21 +240,21 @@ def _missing(opened: Session, trails: Sequence[NodeReads]) -> Iterator[str]:
         yield f"The profile names only {len(trails)} of {count} nodes."
 
 
-def _data(read: AuditRead) -> dict[str, Any]:
+def _entry_json(read: AuditRead) -> dict[str, Any]:
     return {
-        **fields_of(read, "number timestamp_ns key method asked"),
+        **json_fields(read, "number timestamp_ns key method asked"),
         "concerned": [each.hex() for each in read.concerned],
-        **fields_of(read, "concerns_more answered"),
+        **json_fields(read, "concerns_more answered"),
     }
 
 
-def with_names(texts: Iterable[str], book: AddressBook) -> list[str]:
+def replace_ids_with_names(texts: Iterable[str], book: AddressBook) -> list[str]:
     """Replaces the IDs in each text with their names in the address book."""
     names = {entry.id.hex(): name for name, entry in book.accounts.items()}
     names |= {known.hex(): name for name, known in book.principals.items()}
     return [_ID.sub(lambda found: names.get(found[0], found[0]), text) for text in texts]
 
 
-def _short(key: str) -> str:
+def _abbreviate_key(key: str) -> str:
     """Abbreviates a hex public key, leaving key names unchanged."""
     return f"{key[:8]}…" if len(key) == 64 else key

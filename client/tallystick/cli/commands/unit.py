@@ -8,8 +8,8 @@ from tallystick.cli.support.address_book import ReplaceOption, UnitEntry
 from tallystick.cli.support.formatting import counted
 from tallystick.cli.support.options import JsonOption, Options, ProfileOption, session
 from tallystick.cli.support.output import Report, Table
-from tallystick.cli.support.posted_records import afterwards
-from tallystick.cli.support.session import Measure
+from tallystick.cli.support.posted_records import try_read
+from tallystick.cli.support.session import UnitFormat
 from tallystick.errors import InvalidArgument
 
 app = typer.Typer(no_args_is_help=True, help="Register units, such as USD or tokens.")
@@ -73,9 +73,9 @@ def add(
     """
     with session(profile, as_json=as_json) as opened:
         entry = UnitEntry(opened.book.unit(unit), exponent)
-        is_online = afterwards(lambda: opened.client.status(deadline_s=_ANSWER_WITHIN_S), None)
-        registered = opened.registered(entry.id) if is_online else None
-        if registered is not None and registered != Measure(symbol, exponent):
+        is_online = try_read(lambda: opened.client.status(deadline_s=_ANSWER_WITHIN_S), None)
+        registered = opened.fetch_unit_format(entry.id) if is_online else None
+        if registered is not None and registered != UnitFormat(symbol, exponent):
             raise InvalidArgument(
                 f"Wrong symbol or exponent: this unit is registered as {registered.symbol} with "
                 f"{counted(registered.exponent, 'decimal')}.",

@@ -17,7 +17,7 @@ from tallystick.client import Client
 from tallystick.texts.text_files import read_text
 from tallystick.texts.time_zones import database
 from tallystick.texts.timestamps import in_zone, parse_instant
-from tallystick_ledger.config.settings import complaint
+from tallystick_ledger.config.settings import format_validation_error
 from tallystick_ledger.config.toml_json_parsing import json_error, parse_json
 from tallystick_ledger.errors import SavedTextError
 from tallystick_ledger.ids import TimestampNs
@@ -88,7 +88,7 @@ def renew(
     since, until = (datetime(each, 1, 1, tzinfo=UTC) for each in (year - 1, year + years + 1))
     table = zone_tables.make(name, since, until)
     with options.session(sends=True) as opened:
-        row = _published(opened.client, name)
+        row = _fetch_zone(opened.client, name)
         if row.table.horizon_ns > table.horizon_ns:
             raise CommandFailed(
                 f"{name} already lasts until {moment(row.table.horizon_ns)}.",
@@ -103,18 +103,19 @@ def renew(
 def show(options: Options, name: _Name) -> None:
     """Show a published time zone and its UTC offsets."""
     with options.session() as opened:
-        row = _published(opened.client, name)
+        row = _fetch_zone(opened.client, name)
     spans = row.table.spans()
     options.report(
         {"name": name, "version": row.version, **asdict(row.table)},
         f"Version {row.version} of {name}, until {moment(row.table.horizon_ns)}.",
         table=Table(
-            ("from", "offset>"), [(moment(start), _offset(offset)) for start, _, offset in spans]
+            ("from", "offset>"),
+            [(moment(start), _format_offset(offset)) for start, _, offset in spans],
         ),
     )
 
 
-def _published(client: Client, name: str) -> ZoneRow:
+def _fetch_zone(client: Client, name: str) -> ZoneRow:
     (row,) = client.zones([name])
     if row is None:
         raise CommandFailed(
@@ -144,7 +145,9 @@ def _read(path: Path) -> tuple[str, ZoneTable]:
     except SavedTextError as error:
         found = f"{path}: {error}"
     except ValidationError as error:
-        found = complaint(_ZoneFile, error.errors(), path=path, text=text, error_at=json_error)
+        found = format_validation_error(
+            _ZoneFile, error.errors(), path=path, text=text, error_at=json_error
+        )
     else:
         transitions = tuple((TimestampNs(at), offset) for at, offset in read.transitions)
         ends = TimestampNs(read.from_ns), TimestampNs(read.horizon_ns)
@@ -152,7 +155,7 @@ def _read(path: Path) -> tuple[str, ZoneTable]:
     raise CommandFailed(f"{found}.", advice="Create the file with `tallystick zone make`.")
 
 
-def _offset(seconds: int) -> str:
+def _format_offset(seconds: int) -> str:
     minutes, rest = divmod(abs(seconds), 60)
     hours, minutes = divmod(minutes, 60)
     sign = "-" if seconds < 0 else "+"

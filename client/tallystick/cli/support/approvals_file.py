@@ -35,7 +35,7 @@ rules version itself.
 VERSION: Final = Subject()
 
 
-def collect(
+def collect_approvals(
     path: Path, approvals: Mapping[Subject, Approval], genesis: Genesis, version: int
 ) -> dict[Subject, list[Approval]]:
     """Adds operators' approvals to the file, and returns all its approvals of the same rules
@@ -55,7 +55,7 @@ def collect(
             for subject, approval in approvals.items():
                 if (subject, approval.key) not in found:
                     found[subject, approval.key] = approval
-                    lines.append(_line(subject, approval, genesis, version))
+                    lines.append(_format_approval(subject, approval, genesis, version))
             if lines != text.splitlines():
                 write_text(path, "\n".join(lines) + "\n")
     except OSError as error:
@@ -66,7 +66,7 @@ def collect(
     }
 
 
-def _line(subject: Subject, approval: Approval, genesis: Genesis, version: int) -> str:
+def _format_approval(subject: Subject, approval: Approval, genesis: Genesis, version: int) -> str:
     lost = f" lost {','.join(map(str, sorted(subject)))}" if subject else ""
     return (
         f"ledger {genesis.ledger_id.hex()} rules {version}{lost} operator {approval.key.hex()} "
@@ -88,7 +88,7 @@ def _parse(
             subject = Subject(map(int, parts[3].split(","))) if parts[3] else VERSION
             key = PublicKey(bytes.fromhex(parts[4]))
             approval = Approval(key, Signature(bytes.fromhex(parts[5])))
-            problem = _problem(subject, approval, genesis, version, parts)
+            problem = _approval_error(subject, approval, genesis, version, parts)
             found[subject, key] = approval
         if problem:
             raise InvalidArgument(
@@ -98,7 +98,7 @@ def _parse(
     return found
 
 
-def _problem(
+def _approval_error(
     subject: Subject, approval: Approval, genesis: Genesis, version: int, parts: re.Match[str]
 ) -> str:
     """Returns the reason that an approval is invalid, or "" if it is valid."""

@@ -10,8 +10,8 @@ from dataclasses import dataclass, field
 from functools import partial
 from itertools import islice
 
-from tallystick.cli.support.posted_records import afterwards, readable_record
-from tallystick.cli.support.report_period import texts_of
+from tallystick.cli.support.posted_records import readable_record, try_read
+from tallystick.cli.support.report_period import resolve_name_ids
 from tallystick.cli.support.session import Session
 from tallystick.limits import MAX_PAGE_RECORDS
 from tallystick.prices import STANDARD
@@ -47,25 +47,25 @@ class Bills:
     _cards: dict[tuple[CardId, NameId], ListedCard | None] = field(default_factory=dict)
     _quotes: dict[CardId, QuoteRow | SignedQuote | None] = field(default_factory=dict)
 
-    def learn(self, records: Iterable[Record | Raw | None]) -> None:
+    def load_terms(self, records: Iterable[Record | Raw | None]) -> None:
         """Fetches and caches the pricing terms of the holds that `records` capture."""
         captures = (each for each in records if isinstance(each, Capture) and each.usage)
         wanted = list(dict.fromkeys(each.hold for each in captures))
         client = self.opened.client
         if not wanted:
             return
-        terms = afterwards(lambda: client.holds.get_terms(wanted), [])
-        rows = afterwards(lambda: client.holds.get(wanted), [])
+        terms = try_read(lambda: client.holds.get_terms(wanted), [])
+        rows = try_read(lambda: client.holds.get(wanted), [])
         for each, row in zip(terms, rows, strict=False):
             if each is not None and row is not None:
                 self._holds[each.hold] = each.card, each.model, row.created_at_ns
 
-    def learn_from_history(self, account: AccountId, entries: Sequence[HistoryRecord]) -> None:
+    def load_terms_from_history(self, account: AccountId, entries: Sequence[HistoryRecord]) -> None:
         """Caches the pricing terms of captured holds, searching the account's history for
         holds no longer in the ledger's state.
         """
         records = [(entry, readable_record(entry)) for entry in entries if entry.ok]
-        self.learn(record for _, record in records)
+        self.load_terms(record for _, record in records)
         missing = {
             record.hold: entry.timestamp_ns
             for entry, record in records
@@ -82,7 +82,7 @@ class Bills:
                     account, wanted=wanted, page_size=MAX_PAGE_RECORDS, with_conts=True
                 )
                 searched = islice(found, _MAX_SEARCHED_RECORDS)
-                afterwards(partial(self._search, searched, unknown), None)
+                try_read(partial(self._search, searched, unknown), None)
             unknown.difference_update(missing)
 
     def _search(self, entries: Iterable[HistoryRecord], missing: set[bytes]) -> None:
@@ -107,7 +107,7 @@ class Bills:
         terms = self._holds.get(record.hold) if isinstance(record, Capture) else None
         return None if terms is None else terms[1]
 
-    def priced(self, record: Record | Raw | None, at_ns: TimestampNs) -> Priced | None:
+    def pricing_basis(self, record: Record | Raw | None, at_ns: TimestampNs) -> Priced | None:
         """Returns a charge's rate card, model and pricing time, or None if unavailable."""
         if isinstance(record, Meter):
             card, model = record.card, record.model
@@ -117,7 +117,7 @@ class Bills:
             return None
         if (card, model) not in self._cards:
             read = self.opened.client.cards.read
-            self._cards[card, model] = afterwards(lambda: read(card, model=model), None)
+            self._cards[card, model] = try_read(lambda: read(card, model=model), None)
         listed = self._cards[card, model]
         return None if listed is None else Priced(listed, model, at_ns)
 
@@ -129,17 +129,17 @@ class Bills:
         usage = record.usage if isinstance(record, _Charge) else None
         if usage is None:
             return ""
-        found = self.priced(record, at_ns)
+        found = self.pricing_basis(record, at_ns)
         if found is None:
             return self._describe_quoted(record, usage)
         card = found.card
         prices = card.prices(found.model, usage, found.at_ns)
         counts = {card.text(meter): (count, prices[meter]) for meter, count in usage.lines}
         parts = [
-            f"{counts[text][0]:,} {text} at {self._written(counts[text][1], card)}"
+            f"{counts[text][0]:,} {text} at {self._format_price(counts[text][1], card)}"
             for text in sorted(counts, key=lambda each: (BY_LABEL.get(each, _LAST), each))
         ]
-        tier, region = places_of(found, usage)
+        tier, region = tier_and_region(found, usage)
         names = found.card.text(found.model), "" if tier == STANDARD else tier, region
         return f"{' '.join(filter(None, names))}: {', '.join(parts)} a million"
 
@@ -148,12 +148,13 @@ class Bills:
         of = self._holds.get(record.hold) if isinstance(record, Capture) else None
         quote = None if of is None else self._quote(of[0])
         model = self.model(record) or b""
-        texts = texts_of(self.opened, [model, *(meter for meter, _ in usage.lines)])
+        texts = resolve_name_ids(self.opened, [model, *(meter for meter, _ in usage.lines)])
         if quote is None:
             return describe_usage(usage, model, texts)
         prices = {line.meter: line.price for line in quote.lines if line.model == model}
         parts = [
-            f"{count:,} {texts[meter]} at {self.opened.written(prices.get(meter, 0), quote.unit)}"
+            f"{count:,} {texts[meter]} at "
+            f"{self.opened.format_amount(prices.get(meter, 0), quote.unit)}"
             for meter, count in _in_meter_order(usage, texts)
         ]
         return f"{texts[model]}: {', '.join(parts)} a million"
@@ -161,11 +162,11 @@ class Bills:
     def _quote(self, quote: CardId) -> QuoteRow | SignedQuote | None:
         if quote not in self._quotes:
             read = self.opened.client.rows.get
-            (self._quotes[quote],) = afterwards(lambda: read(QuoteRow, [quote]), [None])
+            (self._quotes[quote],) = try_read(lambda: read(QuoteRow, [quote]), [None])
         return self._quotes[quote]
 
-    def _written(self, price: int | None, card: ListedCard) -> str:
-        return "no price" if price is None else self.opened.written(price, card.row.unit)
+    def _format_price(self, price: int | None, card: ListedCard) -> str:
+        return "no price" if price is None else self.opened.format_amount(price, card.row.unit)
 
 
 def describe_usage(usage: ServedUsage, model: bytes, texts: Mapping[bytes, str]) -> str:
@@ -179,7 +180,7 @@ def _in_meter_order(usage: ServedUsage, texts: Mapping[bytes, str]) -> list[tupl
     return sorted(usage.lines, key=lambda line: BY_LABEL.get(texts[line[0]], _LAST))
 
 
-def places_of(priced: Priced, usage: ServedUsage) -> tuple[str, str]:
+def tier_and_region(priced: Priced, usage: ServedUsage) -> tuple[str, str]:
     """Returns a charge's tier and region names, which default to `standard` and ""."""
     tier = STANDARD if usage.tier == NO_ID else priced.card.text(usage.tier)
     return tier, "" if usage.region == NO_ID else priced.card.text(usage.region)

@@ -9,7 +9,12 @@ from collections.abc import Iterator, Sequence
 from itertools import islice
 from typing import Final
 
-from tallystick.cli.support.posted_records import afterwards, first_of, posted_at, readable_record
+from tallystick.cli.support.posted_records import (
+    fetch_posted,
+    first_or_none,
+    readable_record,
+    try_read,
+)
 from tallystick.cli.support.session import Session
 from tallystick.errors import InvalidArgument
 from tallystick.keys.keyfile import Signer
@@ -40,16 +45,16 @@ def cited_account(
     """
     client, signer = opened.client, signer or opened.client.signer
     number = SequenceNumber(sequence)
-    own = posted_at(client, number, signer)
+    own = fetch_posted(client, number, signer)
     if own.record is not None:
-        named = list(_side(own.record, own.effects, of_payee=of_payee))
-        return next(_owned(opened, named, signer), None)
+        named = list(_party_accounts(own.record, own.effects, of_payee=of_payee))
+        return next(_filter_owned(opened, named, signer), None)
     noted = [entry.id for entry in opened.book.accounts.values()]
-    for account in _owned(opened, noted, signer):
-        found = record_of(opened, account, number, signer)
+    for account in _filter_owned(opened, noted, signer):
+        found = find_record(opened, account, number, signer)
         record = None if found is None else found.record
         effects = () if found is None else found.effects
-        if record is not None and account in _side(record, effects, of_payee=of_payee):
+        if record is not None and account in _party_accounts(record, effects, of_payee=of_payee):
             return account
     return None
 
@@ -63,7 +68,7 @@ def charge_at(
         InvalidArgument: The record is not a CAPTURE or METER with usage.
     """
     signer = opened.client.signer
-    found = record_of(opened, account, SequenceNumber(sequence), signer)
+    found = find_record(opened, account, SequenceNumber(sequence), signer)
     record = None if found is None else found.record
     usage = record.usage if isinstance(record, Capture | Meter) else None
     if found is None or not isinstance(record, Capture | Meter) or usage is None:
@@ -82,7 +87,7 @@ def find_own_record(opened: Session, sequence: int) -> tuple[AccountId, HistoryR
         ConfigurationError: No key is configured.
     """
     for account in _own_accounts(opened):
-        found = record_of(opened, account, SequenceNumber(sequence), opened.client.signer)
+        found = find_record(opened, account, SequenceNumber(sequence), opened.client.signer)
         if found is not None:
             return account, found
     return None
@@ -110,38 +115,42 @@ def find_earlier_use(
         record = readable_record(entry) if entry.ok else None
         is_same = getattr(record, "unique", False) and getattr(record, "reference", 0) == reference
         # Only the signer's principal can read an envelope, even after its key was pruned.
-        if is_same and posted_at(client, entry.sequence, client.signer).record is not None:
+        if is_same and fetch_posted(client, entry.sequence, client.signer).record is not None:
             return entry
     return None
 
 
 def _own_accounts(opened: Session) -> list[AccountId]:
     signer = opened.client.signer
-    noted = _owned(opened, [entry.id for entry in opened.book.accounts.values()], signer)
+    noted = _filter_owned(opened, [entry.id for entry in opened.book.accounts.values()], signer)
     rows = islice(opened.client.rows(AccountRow, signer=signer), _MAX_SEARCHED_ACCOUNTS)
-    listed = afterwards(lambda: [row.account for row in rows if row.owner == signer.principal], [])
+    listed = try_read(lambda: [row.account for row in rows if row.owner == signer.principal], [])
     return list(dict.fromkeys([*noted, *listed]))
 
 
-def _owned(opened: Session, accounts: list[AccountId], signer: Signer) -> Iterator[AccountId]:
+def _filter_owned(
+    opened: Session, accounts: list[AccountId], signer: Signer
+) -> Iterator[AccountId]:
     for row in opened.client.accounts.get_many(accounts, signer=signer):
         if row is not None and row.owner == signer.principal:
             yield row.account
 
 
-def record_of(
+def find_record(
     opened: Session, account: AccountId, sequence: SequenceNumber, signer: Signer | None = None
 ) -> HistoryRecord | None:
     """Returns the record at `sequence` in an account's history, or None."""
-    newest = first_of(opened.client.history(account, page_size=1, signer=signer))
+    newest = first_or_none(opened.client.history(account, page_size=1, signer=signer))
     if newest is None or newest.sequence < sequence:
         return None  # the watch below would block
     watch = opened.client.history.watch
-    found = first_of(watch(account, from_sequence=sequence, with_conts=True, signer=signer))
+    found = first_or_none(watch(account, from_sequence=sequence, with_conts=True, signer=signer))
     return found if found is not None and found.sequence == sequence else None
 
 
-def _side(record: Record | Raw, effects: Sequence[Effect], *, of_payee: bool) -> set[AccountId]:
+def _party_accounts(
+    record: Record | Raw, effects: Sequence[Effect], *, of_payee: bool
+) -> set[AccountId]:
     paying = [effect for effect in effects if effect.cause in _PAYING]
     if paying:
         return {each.credit_account if of_payee else each.debit_account for each in paying}

@@ -13,7 +13,7 @@ from functools import partial
 from typing import Final
 
 from tallystick.cli.support.formatting import counted
-from tallystick.cli.support.output import age
+from tallystick.cli.support.output import format_age
 from tallystick.client import Client
 from tallystick.errors import AccessDenied, ConfigurationError, ProtocolError, TallystickError
 from tallystick.reading.node_health import HealthDetails, NodeHealth
@@ -166,7 +166,7 @@ class ClusterHealth:
             if self.backup_age_s is None:
                 yield "No backup has been reported. Run `tallystick backup`."
             elif self.backup_age_s > max_backup_age_s:
-                yield f"The last backup is {age(self.backup_age_s * 10**9)} old."
+                yield f"The last backup is {format_age(self.backup_age_s * 10**9)} old."
 
     def _node_problems(self, raft_id: int) -> Iterator[str]:
         probe, lag = self._probes.get(raft_id), self.lag.get(raft_id, 0)
@@ -178,10 +178,12 @@ class ClusterHealth:
         if lag > _MAX_LAG_ENTRIES:
             yield f"Node {raft_id} is {lag:,} log entries behind."
         if raft_id in self.details:
-            yield from (f"Node {raft_id} {each}." for each in _complaints(self.details[raft_id]))
+            yield from (
+                f"Node {raft_id} {each}." for each in _health_problems(self.details[raft_id])
+            )
 
 
-def _complaints(details: HealthDetails) -> Iterator[str]:
+def _health_problems(details: HealthDetails) -> Iterator[str]:
     if details.alarms:
         yield f"raised alarms in the last ten minutes: {', '.join(details.alarms)}"
     if details.disk_low:

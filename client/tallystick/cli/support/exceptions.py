@@ -32,17 +32,17 @@ def as_command_error(error: BaseException) -> TallystickError | None:
         )
     if type(error) is LookupError:
         missing = CommandFailed(
-            _message(error),
+            _error_message(error),
             advice="Check the name or ID, and that the key (-k) is allowed to read it.",
         )
         missing.code = "NOT_FOUND"
         return missing
     if isinstance(error, OSError | ValueError | LedgerError):
-        return CommandFailed(_message(error))
+        return CommandFailed(_error_message(error))
     return None
 
 
-def _message(error: BaseException) -> str:
+def _error_message(error: BaseException) -> str:
     text = str(error) or type(error).__name__
     if isinstance(error, OSError) and error.strerror:
         text = error.strerror if error.filename is None else f"{error.filename}: {error.strerror}"

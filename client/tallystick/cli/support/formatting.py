@@ -14,7 +14,7 @@ def counted(count: int, noun: str) -> str:
     return f"{count} {noun}{'' if count == 1 else 's'}"
 
 
-def joined(names: Sequence[str]) -> str:
+def join_names(names: Sequence[str]) -> str:
     """Joins names as "a, b and c"."""
     return " and ".join(filter(None, (", ".join(names[:-1]), *names[-1:])))
 
@@ -24,7 +24,7 @@ def span(count: float, noun: str) -> str:
     return f"{count:g} {noun}{'' if count == 1 else 's'}"
 
 
-def duration(length_ns: int) -> str:
+def format_duration(length_ns: int) -> str:
     """Formats a duration in days if it is a whole number of days, else in seconds."""
     days, rest_ns = divmod(length_ns, _DAY_NS)
     return f"{length_ns / _SECOND_NS:g} s" if rest_ns or not days else span(days, "day")

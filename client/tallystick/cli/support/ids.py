@@ -6,7 +6,7 @@ from tallystick_ledger.ids import PublicKey
 from tallystick_ledger.limits import ID_BYTES, KEY_BYTES
 
 
-def id_of(what: str, text: str) -> bytes:
+def parse_id(what: str, text: str) -> bytes:
     """Parses an ID of 32 hex digits, raising `InvalidArgument` if it is malformed.
 
     `what` names the kind of ID in the error message.
@@ -17,7 +17,7 @@ def id_of(what: str, text: str) -> bytes:
     return raw
 
 
-def public_key(text: str) -> PublicKey:
+def parse_public_key(text: str) -> PublicKey:
     raw = bytes_of(text)
     if len(raw) != KEY_BYTES:
         raise InvalidArgument(

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from tallystick.cli.support.ids import public_key
+from tallystick.cli.support.ids import parse_public_key
 from tallystick.errors import ConfigurationError, InvalidArgument
 from tallystick.keys.keyfile import KeyFile, read_key_file
 from tallystick.profile import KEYS_DIRECTORY, key_path
@@ -20,7 +20,7 @@ CHANNEL_PREFIX: Final = "channel-"
 
 
 @dataclass(frozen=True, slots=True)
-class HeldKey:
+class LocalKey:
     """A local key file with its name, path and contents.
 
     `name` is the value that `-k NAME` accepts.
@@ -31,18 +31,18 @@ class HeldKey:
     content: KeyFile
 
 
-def held_keys(directory: Path) -> Iterator[HeldKey]:
+def local_keys(directory: Path) -> Iterator[LocalKey]:
     """Yields the readable key files in `keys/`, except channel keys."""
     for path in sorted((directory / KEYS_DIRECTORY).glob("*.key")):
         if path.name.startswith(CHANNEL_PREFIX):
             continue
         try:
-            yield HeldKey(path.stem, path, read_key_file(path))
+            yield LocalKey(path.stem, path, read_key_file(path))
         except ConfigurationError:
             continue  # `tallystick key show NAME` reports the error
 
 
-def key_named(directory: Path, text: str) -> PublicKey:
+def resolve_key(directory: Path, text: str) -> PublicKey:
     """Resolves a key name, key file path or hex string to a public key.
 
     Raises:
@@ -53,7 +53,7 @@ def key_named(directory: Path, text: str) -> PublicKey:
     if path.is_file():
         return read_key_file(path).key.public_key
     try:
-        return public_key(text.strip())
+        return parse_public_key(text.strip())
     except InvalidArgument:
         raise InvalidArgument(
             f"Key not found: {text!r} is neither a key name in {directory / KEYS_DIRECTORY} nor a "
@@ -63,14 +63,14 @@ def key_named(directory: Path, text: str) -> PublicKey:
         ) from None
 
 
-def principal_of(directory: Path, text: str) -> PrincipalId | None:
+def key_principal(directory: Path, text: str) -> PrincipalId | None:
     """Returns the principal recorded in a key's local file, or None."""
-    key = key_named(directory, text)
-    found = (held.content for held in held_keys(directory) if held.content.key.public_key == key)
+    key = resolve_key(directory, text)
+    found = (held.content for held in local_keys(directory) if held.content.key.public_key == key)
     return next((content.principal for content in found), None)
 
 
 def key_name(directory: Path, key: PublicKey) -> str:
     """Returns the name of a key's local file, or the key in hex if there is none."""
-    names = (held.name for held in held_keys(directory) if held.content.key.public_key == key)
+    names = (held.name for held in local_keys(directory) if held.content.key.public_key == key)
     return next(names, key.hex())

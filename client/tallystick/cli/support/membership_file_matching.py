@@ -16,7 +16,7 @@ from tallystick_ledger.governance.members_file import History, MembersFile
 from tallystick_ledger.proofs.checkpoints import origin_of
 
 
-def files_of(
+def files_for_ledger(
     genesis: Genesis,
     among: Sequence[Genesis],
     paths: Iterable[Path] | None,
@@ -38,7 +38,7 @@ def files_of(
     return [path for path in paths or () if not (others and is_others(path))]
 
 
-def history_of(
+def longest_history(
     genesis: Genesis, among: Sequence[Genesis], members: Iterable[Path] | None, directory: Path
 ) -> History:
     """Returns the longest known membership history of a ledger.
@@ -48,7 +48,7 @@ def history_of(
     Raises:
         InvalidArgument: A file is unreadable or is not valid for these ledgers.
     """
-    given: Sequence[Path | None] = files_of(genesis, among, members, _origin_in_members)
+    given: Sequence[Path | None] = files_for_ledger(genesis, among, members, _origin_in_members)
     found = (find_history(genesis, path, directory) for path in given or [None])
     return max(found, key=lambda history: len(history.steps))
 

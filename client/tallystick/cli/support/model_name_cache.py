@@ -12,9 +12,9 @@ from pathlib import Path
 from typing import Any, Final
 
 from tallystick.cli.support.charge_descriptions import Bills, describe_usage
-from tallystick.cli.support.cited_records import record_of
-from tallystick.cli.support.posted_records import afterwards
-from tallystick.cli.support.report_period import texts_of
+from tallystick.cli.support.cited_records import find_record
+from tallystick.cli.support.posted_records import try_read
+from tallystick.cli.support.report_period import resolve_name_ids
 from tallystick.cli.support.session import Session
 from tallystick.errors import ConfigurationError
 from tallystick.texts.text_files import read_json, write_text
@@ -42,14 +42,14 @@ def look_up_usage(
     opened: Session, account: AccountId, receipt: SignedReceipt, origin: str
 ) -> NamedUsage | None:
     """Fetches and caches the names for a receipt's usage. Returns None if it has none."""
-    charge = _charge(receipt)
+    charge = _extract_charge(receipt)
     if charge is None:
         return None
     (record, usage), bills = charge, Bills(opened)
-    if entry := record_of(opened, account, receipt.sequence):
-        bills.learn_from_history(account, [entry])
+    if entry := find_record(opened, account, receipt.sequence):
+        bills.load_terms_from_history(account, [entry])
     model = bills.model(record)
-    texts = texts_of(opened, [model or b"", *(meter for meter, _ in usage.lines)])
+    texts = resolve_name_ids(opened, [model or b"", *(meter for meter, _ in usage.lines)])
     if model is not None:
         texts[_model_key(record)] = texts[model]
     new = {f"{origin} {key.hex()}": text for key, text in texts.items()}
@@ -57,18 +57,18 @@ def look_up_usage(
     cache = dict([*old, *new.items()][-_MAX_ENTRIES:])
     with suppress(OSError):  # the profile's directory may be read-only
         write_text(opened.directory / FILE_NAME, json.dumps(cache), mode=0o600)
-    data = _named(record, usage, cache, origin).data
+    data = _attach_names(record, usage, cache, origin).data
     return NamedUsage(bills.describe(record, receipt.timestamp_ns), data)
 
 
 def cached_usage(directory: Path, receipt: SignedReceipt, origin: str) -> NamedUsage | None:
     """Describes a receipt's usage offline, using IDs where no name is cached."""
-    charge = _charge(receipt)
-    return None if charge is None else _named(*charge, _read_cache(directory), origin)
+    charge = _extract_charge(receipt)
+    return None if charge is None else _attach_names(*charge, _read_cache(directory), origin)
 
 
-def _charge(receipt: SignedReceipt) -> tuple[Capture | Meter, ServedUsage] | None:
-    record = afterwards(lambda: decode(receipt.record), None)
+def _extract_charge(receipt: SignedReceipt) -> tuple[Capture | Meter, ServedUsage] | None:
+    record = try_read(lambda: decode(receipt.record), None)
     if isinstance(record, Capture | Meter) and record.usage and record.usage.lines:
         return record, record.usage
     return None
@@ -79,7 +79,7 @@ def _model_key(record: Capture | Meter) -> bytes:
     return record.model if isinstance(record, Meter) else record.hold
 
 
-def _named(
+def _attach_names(
     record: Capture | Meter, usage: ServedUsage, cache: dict[str, str], origin: str
 ) -> NamedUsage:
     def name(key: bytes) -> str | None:

@@ -18,8 +18,8 @@ from tallystick.cli.support import keyring
 from tallystick.cli.support.address_book import AddressBook, load_book
 from tallystick.cli.support.formatting import counted
 from tallystick.cli.support.output import Report, Table
-from tallystick.cli.support.refusal_messages import explain
-from tallystick.cli.support.session import Owns, Session, find_signer, owner_of
+from tallystick.cli.support.refusal_messages import explain_rejection
+from tallystick.cli.support.session import Owns, Session, find_signer, owner_matcher
 from tallystick.client import Client
 from tallystick.errors import AccessDenied, ConfigurationError, ConnectionFailed, RecordRefused
 from tallystick.keys.keyfile import Signer, read_key_file
@@ -138,7 +138,7 @@ class Options:
         shown = {
             name: each.hex() if isinstance(each, bytes) else each for name, each in data.items()
         }
-        done = once_signed(receipt.missing_signatures, summary)
+        done = approval_message(receipt.missing_signatures, summary)
         self.report({**shown, "receipt": receipt_data(receipt)}, done, facts)
 
     def posted(self, receipt: Receipt, did: str, **data: object) -> None:
@@ -200,10 +200,10 @@ def session(
         try:
             yield opened
         except RecordRefused as error:
-            explain(opened, error)
+            explain_rejection(opened, error)
             raise
         except AccessDenied as error:
-            names = [held.name for held in keyring.held_keys(directory)]
+            names = [held.name for held in keyring.local_keys(directory)]
             if key is None and names:
                 error.advice = f"Add -k NAME. Available keys: {', '.join(names[:_NAMED_KEYS])}."
             raise
@@ -221,7 +221,7 @@ def receipt_data(receipt: Receipt) -> dict[str, object]:
     }
 
 
-def once_signed(missing: int, done: str) -> str:
+def approval_message(missing: int, done: str) -> str:
     """Returns the success message `done`, or a notice that `missing` more operators must sign."""
     if not missing:
         return done
@@ -246,9 +246,9 @@ def _owners_key(opened: Session, owner: str | Owns, *, sends: bool) -> Signer | 
     """
     if isinstance(owner, str):
         account = opened.book.account(owner)
-        if not sends and opened.row_of(account) is not None:
+        if not sends and opened.fetch_account(account) is not None:
             return None  # the profile's key can already read the account
-        owner = owner_of(account)
+        owner = owner_matcher(account)
     signer = find_signer(opened, owner)
     return None if signer is None or _signs_for(opened.client, signer) else signer
 
@@ -272,11 +272,11 @@ def _signer_from_ledger(profile: Path | None, key: Path | None) -> Signer | None
         return None
     stranger = Signer(content.key, PrincipalId(NO_ID))
     with Client.from_profile(profile, key=stranger) as client:
-        principal = _principal_of(client)
+        principal = _look_up_principal(client)
     return None if principal is None else Signer(content.key, principal, path.stem)
 
 
-def _principal_of(client: Client) -> PrincipalId | None:
+def _look_up_principal(client: Client) -> PrincipalId | None:
     """Finds a key's principal by sending a read that the node denies, because the error names the
     principal.
     """

@@ -77,11 +77,11 @@ class Table:
         from tallystick.cli.support.tables import print_table  # noqa: PLC0415 - only for terminals
 
         if self.title:
-            _say(self.title)
+            _print_escaped(self.title)
         rows = [[for_terminal(cell) for cell in row] for row in self.rows]
         print_table(self.columns, rows, explains_itself=self.explains_itself)
         if self.note:
-            _say(self.note)
+            _print_escaped(self.note)
             typer.echo()
 
     def print_lines(self) -> None:
@@ -116,11 +116,11 @@ class Report:
             table.print()
         width = max((len(label) for label, _ in self.facts), default=0)
         for label, value in self.facts:
-            _say(f"{label:<{width}}  {value}", indent=width + 2)
-        _say(self.summary)
+            _print_escaped(f"{label:<{width}}  {value}", indent=width + 2)
+        _print_escaped(self.summary)
 
 
-def _say(text: str, indent: int = 0) -> None:
+def _print_escaped(text: str, indent: int = 0) -> None:
     """Prints text with control characters escaped. On a terminal, wraps only between words, so that
     no number is split.
     """
@@ -139,7 +139,7 @@ def print_json(data: dict[str, Any]) -> None:
     typer.echo(json.dumps(for_json(data)))
 
 
-def fields_of(thing: object, names: str) -> dict[str, Any]:
+def json_fields(thing: object, names: str) -> dict[str, Any]:
     """Returns an object's attributes as JSON data, with bytes as hex and enums by name.
 
     `names` is space-separated. `payer=payer_account` outputs `payer_account` under the key `payer`.
@@ -153,12 +153,12 @@ def fields_of(thing: object, names: str) -> dict[str, Any]:
     return found
 
 
-def steps_of(thing: object, names: str) -> dict[str, str]:
-    """Like `fields_of`, but returns amounts as strings, since they can exceed 2^53."""
-    return {name: str(value) for name, value in fields_of(thing, names).items()}
+def json_amounts(thing: object, names: str) -> dict[str, str]:
+    """Like `json_fields`, but returns amounts as strings, since they can exceed 2^53."""
+    return {name: str(value) for name, value in json_fields(thing, names).items()}
 
 
-def exit_code_of(error: TallystickError) -> int:
+def exit_code_for(error: TallystickError) -> int:
     return next((code for kind, code in _EXIT_CODES if isinstance(error, kind)), 1)
 
 
@@ -188,11 +188,11 @@ def describe(error: TallystickError) -> dict[str, Any]:
     if isinstance(error, PaymentError):
         described["hold"] = error.hold.hex()
     if isinstance(error, PaymentReturned):
-        described |= fields_of(error, "reason")
+        described |= json_fields(error, "reason")
     return described
 
 
-def age(duration_ns: int) -> str:
+def format_age(duration_ns: int) -> str:
     """Formats a duration in hours, minutes and seconds. Negative values show as zero.
 
     A duration can be negative because log time may differ slightly from the local clock.

@@ -1,7 +1,7 @@
 """Reads back submitted records, so that commands report what the ledger did.
 
 The record has already taken effect, so a failed read must not look like a failed payment. Only
-`posted_at` raises.
+`fetch_posted` raises.
 """
 
 from collections.abc import Callable, Generator, Iterable, Iterator
@@ -25,7 +25,7 @@ _U = TypeVar("_U")
 
 
 @dataclass(frozen=True, slots=True)
-class Posted:
+class PostedRecord:
     """A record and its effects, as read back from the ledger.
 
     `record` is None if it could not be read. `is_alone` means it is its envelope's only record.
@@ -35,7 +35,7 @@ class Posted:
     effects: tuple[Effect, ...] = ()
     is_alone: bool = True
 
-    def moved(self, *causes: Cause, account: AccountId | None = None) -> int:
+    def sum_effects(self, *causes: Cause, account: AccountId | None = None) -> int:
         """Sums the amounts of the effects with the given causes. If `account` is given, counts only
         its debits.
         """
@@ -46,11 +46,11 @@ class Posted:
         )
 
 
-def read_back(client: Client, receipt: Receipt, index: int = 0) -> Posted:
+def read_back(client: Client, receipt: Receipt, index: int = 0) -> PostedRecord:
     """Reads back a submitted record. The result's `record` is None if that fails."""
-    unknown = Posted(None, is_alone=receipt.record_count == 1)
+    unknown = PostedRecord(None, is_alone=receipt.record_count == 1)
     sequence = SequenceNumber(receipt.sequence + index)
-    return afterwards(lambda: posted_at(client, sequence, client.signer), unknown)
+    return try_read(lambda: fetch_posted(client, sequence, client.signer), unknown)
 
 
 def amount_posted(client: Client, receipt: Receipt, sent: int, name: str = "amount") -> int:
@@ -61,7 +61,7 @@ def amount_posted(client: Client, receipt: Receipt, sent: int, name: str = "amou
     return steps
 
 
-def posted_at(client: Client, sequence: SequenceNumber, signer: Signer) -> Posted:
+def fetch_posted(client: Client, sequence: SequenceNumber, signer: Signer) -> PostedRecord:
     """Fetches the record at `sequence` and its effects.
 
     The result's `record` is None unless the signer's principal signed it.
@@ -72,29 +72,29 @@ def posted_at(client: Client, sequence: SequenceNumber, signer: Signer) -> Poste
     """
     info = client.get_envelope(sequence, signer=signer)
     if info.receipt is None:
-        return Posted(None)
+        return PostedRecord(None)
     index = sequence - info.receipt.sequence
     heads = {head.index: head.data for head in Envelope.parse(info.envelope).heads()}
     effects = tuple(effect for effect in info.effects if effect.record_index == index)
-    return Posted(decode(bytes(heads[index])), effects, len(heads) == 1)
+    return PostedRecord(decode(bytes(heads[index])), effects, len(heads) == 1)
 
 
-def effects_of(client: Client, receipts: Iterable[Receipt]) -> list[Effect]:
+def fetch_effects(client: Client, receipts: Iterable[Receipt]) -> list[Effect]:
     """Returns the effects of the given envelopes, skipping any that cannot be read."""
     found: list[Effect] = []
     for sequence in {receipt.sequence for receipt in receipts}:
         read = partial(client.get_envelope, sequence, signer=client.signer)
-        info = afterwards(read, None)
+        info = try_read(read, None)
         found += () if info is None else info.effects
     return found
 
 
 def readable_record(entry: HistoryRecord) -> Record | Raw | None:
     """Decodes a history entry's record. Returns None if it is absent or malformed."""
-    return afterwards(lambda: entry.record, None) if entry.data else None
+    return try_read(lambda: entry.record, None) if entry.data else None
 
 
-def first_of(items: Iterator[_T]) -> _T | None:
+def first_or_none(items: Iterator[_T]) -> _T | None:
     """Returns an iterator's first item, or None, and closes the iterator."""
     try:
         return next(items, None)
@@ -103,7 +103,7 @@ def first_of(items: Iterator[_T]) -> _T | None:
             items.close()
 
 
-def afterwards(read: Callable[[], _T], otherwise: _U) -> _T | _U:
+def try_read(read: Callable[[], _T], otherwise: _U) -> _T | _U:
     """Runs a best-effort read and returns `otherwise` if it fails."""
     try:
         return read()

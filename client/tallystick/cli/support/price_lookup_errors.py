@@ -17,7 +17,7 @@ from tallystick_ledger.config.toml_json_parsing import did_you_mean
 
 
 @contextmanager
-def advised(book: PriceCatalog, source: str, provider: str, model: str) -> Iterator[None]:
+def with_price_advice(book: PriceCatalog, source: str, provider: str, model: str) -> Iterator[None]:
     """Adds advice to `UnknownModel` and `Unpriced` errors raised inside the `with` statement.
 
     `source` is the catalog's name as given on the command line.
@@ -25,13 +25,15 @@ def advised(book: PriceCatalog, source: str, provider: str, model: str) -> Itera
     try:
         yield
     except UnknownModel as error:
-        raise _unknown(book, source, provider, model) from error
+        raise _unknown_model_error(book, source, provider, model) from error
     except Unpriced as error:
-        _explain(error, book, source)
+        _add_advice(error, book, source)
         raise
 
 
-def _unknown(book: PriceCatalog, source: str, provider: str, model: str) -> TallystickError:
+def _unknown_model_error(
+    book: PriceCatalog, source: str, provider: str, model: str
+) -> TallystickError:
     refused = [
         item for item in book.items_of(Found(provider, model)) if item.action is Action.REFUSED
     ]
@@ -58,7 +60,7 @@ def _unknown(book: PriceCatalog, source: str, provider: str, model: str) -> Tall
     )
 
 
-def _explain(error: Unpriced, book: PriceCatalog, source: str) -> None:
+def _add_advice(error: Unpriced, book: PriceCatalog, source: str) -> None:
     lines = [
         line
         for card in book.cards
@@ -72,7 +74,7 @@ def _explain(error: Unpriced, book: PriceCatalog, source: str) -> None:
     lost = [
         item
         for item in book.items_of(Found(error.provider, error.model))
-        if item.action is Action.REFUSED and meter is not None and _meter_of(item) is meter
+        if item.action is Action.REFUSED and meter is not None and _item_meter(item) is meter
     ]
     if error.reason is UnpricedReason.NO_REGION:
         known = f"only for {', '.join(regions)}" if regions else "for no region"
@@ -103,7 +105,7 @@ def _unknown_field(book: PriceCatalog, error: Unpriced) -> str:
     return next((item.what for item in items if item.reason is Reason.NO_METER), "")
 
 
-def _meter_of(item: Item) -> Meter | None:
+def _item_meter(item: Item) -> Meter | None:
     what = item.what.partition(" ")[0]
     field = classify(what, "")
     return field.meter if isinstance(field, Field) else meter_of(what)

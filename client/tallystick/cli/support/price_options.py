@@ -10,7 +10,7 @@ from typing import Annotated, Any, Final, TypeAlias
 import typer
 
 from tallystick.building.draft import build
-from tallystick.cli.support.ids import id_of
+from tallystick.cli.support.ids import parse_id
 from tallystick.errors import InvalidArgument
 from tallystick.prices import (
     Bundled,
@@ -110,7 +110,7 @@ def read_served(used: list[str], tier: str, region: str) -> ServedUsage:
     counted: dict[NameId, int] = {}
     for text in used:
         name, _, quantity = text.partition("=")
-        meter = NameId(id_of("meter", name))
+        meter = NameId(parse_id("meter", name))
         if not (quantity.isascii() and quantity.isdigit()) or meter in counted:
             raise InvalidArgument(
                 f"Invalid usage: {text!r}.",
@@ -118,11 +118,11 @@ def read_served(used: list[str], tier: str, region: str) -> ServedUsage:
             )
         counted[meter] = int(quantity)
     lines = tuple(sorted(counted.items()))
-    return build(ServedUsage, _name("tier", tier), _name("region", region), lines)
+    return build(ServedUsage, _parse_name("tier", tier), _parse_name("region", region), lines)
 
 
-def _name(what: str, text: str) -> NameId:
-    return NameId(id_of(what, text) if text else NO_ID)
+def _parse_name(what: str, text: str) -> NameId:
+    return NameId(parse_id(what, text) if text else NO_ID)
 
 
 @dataclass(frozen=True, slots=True)
@@ -152,7 +152,7 @@ def read_used(
     return reading.usage, reading
 
 
-def notes_of(reading: Reading | None) -> list[tuple[str, str]]:
+def usage_notes(reading: Reading | None) -> list[tuple[str, str]]:
     return [] if reading is None else [("note", note) for note in reading.notes]
 
 
@@ -248,14 +248,14 @@ def _parse_single_response(text: str) -> dict[str, Any]:
     lines = [line.strip() for line in text.splitlines() if line.strip()]
     events = [line.removeprefix("data:").strip() for line in lines if line.startswith("data:")]
     if events:
-        answer = join_events(each for each in map(_object, events) if each)
+        answer = join_events(each for each in map(_parse_json_object, events) if each)
         if answer is None:
             raise SavedTextError(
                 "the file is not the complete stream of one response; the last event carries the "
                 "usage"
             )
         return dict(answer)
-    if len(lines) > 1 and all(map(_object, lines)):
+    if len(lines) > 1 and all(map(_parse_json_object, lines)):
         raise SavedTextError(
             f"the file contains {len(lines)} responses, one per line; save a single response to a "
             "file"
@@ -270,7 +270,7 @@ def _parse_single_response(text: str) -> dict[str, Any]:
     return body
 
 
-def _object(line: str) -> dict[str, Any] | None:
+def _parse_json_object(line: str) -> dict[str, Any] | None:
     try:
         value = json.loads(line) if line.startswith("{") else None
     except (ValueError, RecursionError):

@@ -20,7 +20,7 @@ NS_PER_S: Final = 1_000_000_000
 _SUBMIT_DELAY_S: Final = 10.0
 
 
-def notice(seconds: float) -> float:
+def check_notice_period(seconds: float) -> float:
     """Validates the notice period before a rate card takes effect, and adds time for network delay.
 
     Raises:
@@ -84,7 +84,7 @@ def gap_notes(book: PriceCatalog, card: Card, models: Sequence[str]) -> list[str
     return [f"the catalog has no price for some long requests, so they cannot be billed: {listed}"]
 
 
-def odd_names(models: Sequence[str]) -> list[str]:
+def unsafe_name_warnings(models: Sequence[str]) -> list[str]:
     """Returns a warning for each model name that a spreadsheet would read as a formula."""
     return [
         f"a spreadsheet would read the name {model!r} as a formula; exports escape it with a prefix"

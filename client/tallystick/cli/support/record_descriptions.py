@@ -19,7 +19,7 @@ from tallystick.cli.support.address_book import AddressBook
 from tallystick.cli.support.amounts import format_amount
 from tallystick.cli.support.session import Session
 from tallystick.cross_ledger.address_book import RemoteAddressBook
-from tallystick.cross_ledger.routing import writer
+from tallystick.cross_ledger.routing import amount_formatter
 from tallystick.errors import ConfigurationError
 from tallystick.statements.posting import OF_EFFECTS, OF_RECORDS
 from tallystick_ledger.codes import Code
@@ -142,7 +142,7 @@ class Names:
         IDs are printed in full when output is piped, unless `have_ids` is set.
         """
         is_short = sys.stdout.isatty() or have_ids
-        return cls(opened.book, opened.unit_of, opened.written, is_short, have_ids)
+        return cls(opened.book, opened.unit_of, opened.format_amount, is_short, have_ids)
 
     def account(self, account: AccountId) -> str:
         """Returns an account's display name, or its ID if it has none."""
@@ -199,7 +199,7 @@ class Names:
             self._payees = {}
             with suppress(ConfigurationError):  # this affects only the formatting
                 for name, each in RemoteAddressBook(self.book.path.parent).payees().items():
-                    self._payees[each.account, each.ledger_id[:4]] = name, writer(each)
+                    self._payees[each.account, each.ledger_id[:4]] = name, amount_formatter(each)
         if found := self._payees.get((destination.account, destination.ledger)):
             name, write = found
             return f"{write(destination.amount)} to {self._with_id(name, destination.account)}"
@@ -245,28 +245,30 @@ def record_phrase(record: Record | Raw, names: Names, *hints: AccountId) -> Phra
     """Describes a record in words. `hints` are accounts that help determine the record's unit."""
     if isinstance(record, Raw):
         return Phrase(f"record of kind {record.kind:#06x}")
-    debit, credit = _sides(record)
+    debit, credit = _debit_and_credit(record)
     unit = getattr(record, "unit", None) or names.unit_of(debit, credit, *hints)
-    whom, more = _from_to(debit, credit, names), ", ".join(_more(record, names))
-    return Phrase(_verb(record), _amount(record, names, unit), whom, more)
+    whom, more = _from_to(debit, credit, names), ", ".join(_extra_details(record, names))
+    return Phrase(_verb(record), _format_amount(record, names, unit), whom, more)
 
 
 def record_phrase_to(account: AccountId, record: Record | Raw, names: Names) -> Phrase:
     """Describes a record from the point of view of one account."""
     if isinstance(record, Raw):
         return Phrase(f"record of kind {record.kind:#06x}")
-    debit, credit = _sides(record)
+    debit, credit = _debit_and_credit(record)
     is_others = debit is not None and credit is not None and account not in (debit, credit)
     # an exchange: its impact on this account, in the other unit, is shown as an effect
     if is_others:
         return record_phrase(record, names)
     is_payee = credit == account
-    amount = _amount(record, names, names.unit_of(account))
+    amount = _format_amount(record, names, names.unit_of(account))
     if amount and record.KIND in OF_RECORDS and OF_RECORDS[record.KIND].posted:
         amount = f"{'+' if is_payee else '-'}{amount}"
     other = debit if is_payee else credit
     whom = "" if other is None else names.account(other)
-    return Phrase(_verb(record, is_payee=is_payee), amount, whom, ", ".join(_more(record, names)))
+    return Phrase(
+        _verb(record, is_payee=is_payee), amount, whom, ", ".join(_extra_details(record, names))
+    )
 
 
 def effect_phrase(effect: Effect, names: Names) -> Phrase:
@@ -275,7 +277,7 @@ def effect_phrase(effect: Effect, names: Names) -> Phrase:
     return Phrase(EFFECTS[effect.cause][0], amount, _from_to(debit, credit, names))
 
 
-def effect_phrase_to(account: AccountId, effect: Effect, names: Names) -> Phrase:
+def effect_phrase_for(account: AccountId, effect: Effect, names: Names) -> Phrase:
     """Describes an effect from the point of view of one account."""
     is_payee = effect.credit_account == account
     amount = names.money(effect.amount, names.unit_of(account))
@@ -285,18 +287,18 @@ def effect_phrase_to(account: AccountId, effect: Effect, names: Names) -> Phrase
     return Phrase(EFFECTS[effect.cause][is_payee], amount, names.account(other))
 
 
-def grounds(record: Record | Raw | None, names: Names) -> str:
+def format_reason(record: Record | Raw | None, names: Names) -> str:
     """Formats why a record was made: the earlier payment it refers to, its reason, reference and
     destination.
     """
-    return ", ".join((*_plain(record, _GROUNDS), *_abroad(record, names)))
+    return ", ".join((*_format_fields(record, _GROUNDS), *_cross_ledger_details(record, names)))
 
 
 def is_estimate(record: Record | Raw | None) -> bool:
     return isinstance(record, Capture | Meter) and record.source.is_estimate
 
 
-def refused(phrase: Phrase, code: Code) -> Phrase:
+def mark_rejected(phrase: Phrase, code: Code) -> Phrase:
     """Rewrites a record's description to say that it was rejected, and why."""
     rest = f"{phrase.rest}: " if phrase.rest else ""
     return Phrase(f"not {phrase.what}", phrase.amount.lstrip("+-"), f"{rest}{code.meaning}")
@@ -306,10 +308,10 @@ def _verb(record: Record, *, is_payee: bool = False) -> str:
     operation = getattr(record, "operation", None)
     if isinstance(operation, Enum):
         return record.SAID[operation.name]
-    return said(record.KIND, is_payee=is_payee)
+    return payer_verb(record.KIND, is_payee=is_payee)
 
 
-def said(kind: Kind, *, is_payee: bool = False) -> str:
+def payer_verb(kind: Kind, *, is_payee: bool = False) -> str:
     """Returns the verb that describes a kind of record from the payer's or the payee's point of
     view.
     """
@@ -318,10 +320,14 @@ def said(kind: Kind, *, is_payee: bool = False) -> str:
 
 
 def record_accounts(record: Record | Raw) -> list[AccountId]:
-    return [] if isinstance(record, Raw) else [each for each in _sides(record) if each is not None]
+    return (
+        []
+        if isinstance(record, Raw)
+        else [each for each in _debit_and_credit(record) if each is not None]
+    )
 
 
-def _sides(record: Record) -> tuple[AccountId | None, AccountId | None]:
+def _debit_and_credit(record: Record) -> tuple[AccountId | None, AccountId | None]:
     debit, credit = (
         next((getattr(record, name) for name in names if hasattr(record, name)), None)
         for names in (_DEBIT, _CREDIT)
@@ -331,7 +337,7 @@ def _sides(record: Record) -> tuple[AccountId | None, AccountId | None]:
     return debit, issuance_account(record.unit) if isinstance(record, Burn) else credit
 
 
-def _amount(record: Record, names: Names, unit: UnitId | None) -> str:
+def _format_amount(record: Record, names: Names, unit: UnitId | None) -> str:
     steps = next((getattr(record, name) for name in _AMOUNT if hasattr(record, name)), 0)
     return names.money(steps, unit) if steps else ""
 
@@ -341,7 +347,7 @@ def _from_to(debit: AccountId | None, credit: AccountId | None, names: Names) ->
     return " ".join(f"{word} {names.account(who)}" for word, who in given if who is not None)
 
 
-def _more(record: Record, names: Names) -> Iterator[str]:
+def _extra_details(record: Record, names: Names) -> Iterator[str]:
     account = getattr(record, "account", None)
     if account and any(account):
         yield names.account(account)
@@ -353,13 +359,13 @@ def _more(record: Record, names: Names) -> Iterator[str]:
         value = getattr(record, name, None)
         if value and any(value):
             yield f"{word} {names.id(value)}"
-    yield from _plain(record, _PLAIN)
+    yield from _format_fields(record, _PLAIN)
     if is_estimate(record):
         yield ESTIMATE
-    yield from _abroad(record, names)
+    yield from _cross_ledger_details(record, names)
 
 
-def _abroad(record: Record | Raw | None, names: Names) -> Iterator[str]:
+def _cross_ledger_details(record: Record | Raw | None, names: Names) -> Iterator[str]:
     if isinstance(record, Reserve) and record.destination is not None:
         yield f"to pay {names.destination(record.destination)}"
     if isinstance(record, Capture) and record.destination is not None:
@@ -367,7 +373,7 @@ def _abroad(record: Record | Raw | None, names: Names) -> Iterator[str]:
         yield f"for paying {paid} (record {record.delivered} there)"
 
 
-def _plain(record: Record | Raw | None, names: Iterable[str]) -> Iterator[str]:
+def _format_fields(record: Record | Raw | None, names: Iterable[str]) -> Iterator[str]:
     """Yields the named fields of a record as text, skipping default values."""
     for name in names:
         value = getattr(record, name, None)

@@ -22,29 +22,29 @@ _WIDE: Final = frozenset(
 )
 
 
-def plain_effect(effect: Effect) -> dict[str, Any]:
-    return {"cause": effect.cause.name} | plain_fields(effect)
+def effect_json(effect: Effect) -> dict[str, Any]:
+    return {"cause": effect.cause.name} | record_json(effect)
 
 
-def plain_fields(record: object) -> dict[str, Any]:
+def record_json(record: object) -> dict[str, Any]:
     if not is_dataclass(record) or isinstance(record, type):
         return {}
-    return _fields({name: value for name, value in asdict(record).items() if name != "cause"})
+    return _json_fields({name: value for name, value in asdict(record).items() if name != "cause"})
 
 
-def _fields(values: dict[str, Any]) -> dict[str, Any]:
+def _json_fields(values: dict[str, Any]) -> dict[str, Any]:
     """Converts values to JSON data, adding a string copy of each integer field that can exceed
     2^53.
     """
     made: dict[str, Any] = {}
     for name, value in values.items():
-        made[name] = _value(value)
+        made[name] = _json_value(value)
         if name.endswith("_ns") or name in _WIDE:
             made[f"{name}{TEXT_SUFFIX}"] = str(value)
     return made
 
 
-def _value(value: object) -> object:
+def _json_value(value: object) -> object:
     if isinstance(value, bytes):
         return value.hex()
     if isinstance(value, Enum):
@@ -52,13 +52,13 @@ def _value(value: object) -> object:
     if isinstance(value, int) and not isinstance(value, bool):
         return str(value) if value > 2**53 else value
     if isinstance(value, dict):  # nested terms or usage
-        return _fields(value)
+        return _json_fields(value)
     if isinstance(value, tuple):
-        return [_value(each) for each in value]
+        return [_json_value(each) for each in value]
     return value
 
 
-def text_of(fields: dict[str, Any]) -> str:
+def format_fields(fields: dict[str, Any]) -> str:
     """Formats fields as `name=value` pairs, omitting zero and empty values."""
     return "  ".join(
         f"{name}={value}"

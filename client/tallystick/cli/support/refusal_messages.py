@@ -11,7 +11,7 @@ from tallystick.cli.support.cited_records import find_earlier_use
 from tallystick.cli.support.formatting import moment
 from tallystick.cli.support.posted_records import read_back
 from tallystick.cli.support.record_descriptions import record_accounts
-from tallystick.cli.support.session import Session, find_signer, owner_of
+from tallystick.cli.support.session import Session, find_signer, owner_matcher
 from tallystick.errors import RecordRefused, TallystickError
 from tallystick.profile import KEYS_DIRECTORY
 from tallystick_ledger.codes import Code
@@ -40,7 +40,7 @@ _OF_OTHERS: Final = frozenset(
 )
 
 
-def explain(opened: Session, error: RecordRefused) -> None:
+def explain_rejection(opened: Session, error: RecordRefused) -> None:
     """Improves a `RecordRefused` error in place with details read from the ledger."""
     posted = read_back(opened.client, error.receipt, error.index)
     if posted.is_alone:
@@ -49,13 +49,13 @@ def explain(opened: Session, error: RecordRefused) -> None:
         return
     try:
         if error.refusal in _FUNDS:
-            _name_amounts(opened, error, posted.record)
+            _add_amounts(opened, error, posted.record)
         elif error.refusal in _OF_OTHERS:
-            _name_owner(opened, error, posted.record)
+            _add_owner(opened, error, posted.record)
         elif error.refusal is Code.REFERENCE_USED and not isinstance(posted.record, Raw):
-            _name_earlier_use(opened, error, posted.record)
+            _add_earlier_use(opened, error, posted.record)
         elif error.refusal is Code.NOT_PAYEE:
-            _name_payee(error, posted.record)
+            _add_payee(error, posted.record)
         elif error.refusal is Code.KEY_NOT_FOUND and isinstance(posted.record, Limit):
             error.details = (
                 "SPEND key not found for this principal. Key limits apply to SPEND keys."
@@ -68,32 +68,35 @@ def explain(opened: Session, error: RecordRefused) -> None:
         return  # keep the original error
 
 
-def _name_amounts(opened: Session, error: RecordRefused, record: Record | Raw) -> None:
-    account = _account(opened, record)
+def _add_amounts(opened: Session, error: RecordRefused, record: Record | Raw) -> None:
+    account = _debit_account(opened, record)
     needed = next((getattr(record, name) for name in _AMOUNTS if hasattr(record, name)), 0)
-    row = None if account is None else opened.row_of(account)
+    row = None if account is None else opened.fetch_account(account)
     if row is None or row.available >= needed:
         return
     error.details = (
-        f"{opened.book.account_name(row.account)} has {opened.written(row.available, row.unit)} "
-        f"available, {opened.written(needed, row.unit)} is needed."
+        f"{opened.book.account_name(row.account)} has "
+        f"{opened.format_amount(row.available, row.unit)} "
+        f"available, {opened.format_amount(needed, row.unit)} is needed."
     )
     if row.debits_pending:
-        error.details += f" Another {opened.written(row.debits_pending, row.unit)} is on hold."
+        error.details += (
+            f" Another {opened.format_amount(row.debits_pending, row.unit)} is on hold."
+        )
 
 
-def _name_owner(opened: Session, error: RecordRefused, record: Record | Raw) -> None:
+def _add_owner(opened: Session, error: RecordRefused, record: Record | Raw) -> None:
     """Adds the account's owner and the key to use to a permission error."""
     if isinstance(record, Issue | Burn | CreditLimit):
         account = issuance_account(record.unit)
         name = opened.book.symbol(record.unit) or record.unit.hex()
     else:
-        account = _account(opened, record) or AccountId(NO_ID)
+        account = _debit_account(opened, record) or AccountId(NO_ID)
         name = opened.book.account_name(account)
     if not any(account):
         error.advice = "Add -k NAME. Run `tallystick key list` to see the keys."
         return
-    signer = find_signer(opened, owner_of(account))
+    signer = find_signer(opened, owner_matcher(account))
     if signer is None:
         error.details += f" No key in {KEYS_DIRECTORY}/ belongs to the owner of {name}."
         # `tallystick account open` names accounts after their owners.
@@ -107,7 +110,7 @@ def _name_owner(opened: Session, error: RecordRefused, record: Record | Raw) -> 
         error.advice = f"Add -k {signer.name}."
 
 
-def _name_earlier_use(opened: Session, error: RecordRefused, record: Record) -> None:
+def _add_earlier_use(opened: Session, error: RecordRefused, record: Record) -> None:
     earlier = find_earlier_use(opened, record, record_accounts(record))
     if earlier is not None:
         error.details = (
@@ -117,7 +120,7 @@ def _name_earlier_use(opened: Session, error: RecordRefused, record: Record) -> 
         error.advice = f"To check that record: tallystick show {earlier.sequence}"
 
 
-def _name_payee(error: RecordRefused, record: Record | Raw) -> None:
+def _add_payee(error: RecordRefused, record: Record | Raw) -> None:
     if isinstance(record, Refund | Reprice):
         error.advice = (
             "Only the payee can refund. To request a refund: tallystick dispute open "
@@ -127,7 +130,7 @@ def _name_payee(error: RecordRefused, record: Record | Raw) -> None:
         error.advice = "Sign with a key of the payee: -k NAME."
 
 
-def _account(opened: Session, record: Record | Raw) -> AccountId | None:
+def _debit_account(opened: Session, record: Record | Raw) -> AccountId | None:
     """Returns the account that a record draws funds from, if any."""
     if isinstance(record, Extend):
         (hold,) = opened.client.holds.get([record.hold])

@@ -24,13 +24,17 @@ def renewals_due(opened: Session) -> Iterator[str]:
 def _read(opened: Session, now_ns: int) -> Iterator[expiries.Expiry]:
     client, book = opened.client, opened.book
     zones = client.rows.get(ZoneRow, expiries.zone_ids(client.ledger_id))
-    yield from map(expiries.of_zone, filter(None, zones))
-    names = {each.content.key.public_key: each.name for each in keyring.held_keys(opened.directory)}
+    yield from map(expiries.zone_expiry, filter(None, zones))
+    names = {
+        each.content.key.public_key: each.name for each in keyring.local_keys(opened.directory)
+    }
     for key in client.keys(client.principal):
         if key.status is KeyStatus.ACTIVE and (key.until_ns > now_ns or key.key in names):
-            yield expiries.of_key(key, names.get(key.key, key.key.hex()))
+            yield expiries.key_expiry(key, names.get(key.key, key.key.hex()))
     for row in client.mandates():
         if not row.is_over(now_ns):
             payer, payee = book.account_name(row.payer_account), book.principal_name(row.payee)
-            yield expiries.of_mandate(row, f"The mandate from {payer} to {payee}")
-    yield from (expiries.of_grant(each) for each in client.grants() if each.terms.is_live(now_ns))
+            yield expiries.mandate_expiry(row, f"The mandate from {payer} to {payee}")
+    yield from (
+        expiries.grant_expiry(each) for each in client.grants() if each.terms.is_live(now_ns)
+    )

@@ -68,7 +68,7 @@ class Period:
     zone: tzinfo
 
 
-def period_of(start: str, end: str, zone: str) -> Period:
+def parse_period(start: str, end: str, zone: str) -> Period:
     """Parses a period's bounds and time zone. An empty bound is unlimited.
 
     Raises:
@@ -85,13 +85,13 @@ def period_of(start: str, end: str, zone: str) -> Period:
     return Period(from_ns, to_ns, found)
 
 
-def owner_of(accounts: list[str] | None, principal: str) -> str | Owns | None:
+def owner_selector(accounts: list[str] | None, principal: str) -> str | Owns | None:
     if accounts or not principal:
         return accounts[0] if accounts else None
     return lambda opened, signer: signer.principal == opened.book.principal(principal)
 
 
-def accounts_of(
+def resolve_accounts(
     opened: Session, accounts: list[str] | None, principal: str, period: Period | None = None
 ) -> list[AccountId]:
     """Resolves `--account` and `--principal` to a list of distinct account IDs.
@@ -108,7 +108,9 @@ def accounts_of(
         noted = [entry.id for entry in opened.book.accounts.values()]
         rows = opened.client.accounts.get_many(noted)
         mine = [row.account for row in rows if row is not None and row.owner == owner]
-        mine += [grant_account(each.terms.grant) for each in _given_by(opened, owner, period)]
+        mine += [
+            grant_account(each.terms.grant) for each in _sponsored_grants(opened, owner, period)
+        ]
         if not mine:
             raise InvalidArgument(
                 f"The address book has no account of {principal} that this key can read.",
@@ -121,7 +123,7 @@ def accounts_of(
     return list(dict.fromkeys(found))
 
 
-def exported_of(
+def iter_exports(
     opened: Session, kept: Projection, accounts: Iterable[AccountId], period: Period
 ) -> Iterator[Exported]:
     """Yields each account's postings and usage for the period.
@@ -133,7 +135,7 @@ def exported_of(
         state = kept.followed(account)
         if state is None:
             continue
-        measure = opened.measure(state.unit)
+        measure = opened.unit_format(state.unit)
         if measure is None:
             raise InvalidArgument(
                 f"Unit {state.unit.hex()} is not in the address book, so its decimals are unknown.",
@@ -151,7 +153,9 @@ def exported_of(
         )
 
 
-def _given_by(opened: Session, principal: PrincipalId, period: Period | None) -> list[GrantState]:
+def _sponsored_grants(
+    opened: Session, principal: PrincipalId, period: Period | None
+) -> list[GrantState]:
     if period is not None:
         return sponsored_grants(opened.client, principal, period.from_ns, period.to_ns)
     return [each for each in opened.client.grants(principal) if each.sponsor == principal]
@@ -176,7 +180,7 @@ def names_of_grants(
     return found
 
 
-def texts_of(opened: Session, names: Iterable[bytes]) -> dict[bytes, str]:
+def resolve_name_ids(opened: Session, names: Iterable[bytes]) -> dict[bytes, str]:
     """Maps name IDs to their text, appending the ID if the text is ambiguous.
 
     An unregistered ID maps to its hex form.
@@ -191,7 +195,7 @@ def texts_of(opened: Session, names: Iterable[bytes]) -> dict[bytes, str]:
 
 
 @contextmanager
-def projection(
+def open_projection(
     opened: Session, accounts: list[AccountId], *, rebuild: bool
 ) -> Iterator[Projection]:
     """Opens and locks the local cache of account history. If `rebuild` is true, first clears the

@@ -15,8 +15,8 @@ from typing import Final, TextIO, TypeAlias
 import typer
 
 from tallystick.cli.support.address_book import AddressBook
-from tallystick.cli.support.keyring import held_keys
-from tallystick.cli.support.posted_records import afterwards
+from tallystick.cli.support.keyring import local_keys
+from tallystick.cli.support.posted_records import try_read
 from tallystick.client import Client
 from tallystick.errors import AccessDenied, ConfigurationError, InvalidArgument, TallystickError
 from tallystick.keys.keyfile import Signer
@@ -37,7 +37,7 @@ TwoSided: TypeAlias = HoldRow | ChannelRow | ClaimRow
 
 
 @dataclass(frozen=True, slots=True)
-class Measure:
+class UnitFormat:
     symbol: str
     exponent: int
 
@@ -54,7 +54,7 @@ class Session:
     directory: Path
     asks: bool = False
     _units: dict[AccountId, UnitId | None] = field(default_factory=dict)
-    _measures: dict[UnitId, Measure | None] = field(default_factory=dict)
+    _measures: dict[UnitId, UnitFormat | None] = field(default_factory=dict)
 
     def amount(self, words: Sequence[str], account: AccountId) -> ParsedAmount:
         """Parses an amount and checks that it is in the account's unit.
@@ -63,9 +63,9 @@ class Session:
             InvalidArgument: The amount is invalid or in a different unit.
         """
         holder = f"The account {self.book.account_name(account)} holds"
-        return self.amount_in(words, self.unit_of(account), holder)
+        return self.parse_in_unit(words, self.unit_of(account), holder)
 
-    def amount_in(self, words: Sequence[str], unit: UnitId | None, holder: str) -> ParsedAmount:
+    def parse_in_unit(self, words: Sequence[str], unit: UnitId | None, holder: str) -> ParsedAmount:
         """Parses an amount and checks that it is in `unit`, if the unit is known.
 
         If `unit` is None, the amount must have a symbol or be in minor units. `holder` starts the
@@ -74,13 +74,13 @@ class Session:
         Raises:
             InvalidArgument: The amount is invalid or in a different unit.
         """
-        measure = None if unit is None else self.measure(unit)
+        measure = None if unit is None else self.unit_format(unit)
         exponents = dict(self.book.exponents)
         if measure is not None:
             exponents[measure.symbol] = measure.exponent
         example = "USD" if measure is None else measure.symbol
         amount = parse_amount(_without_repeated_unit(words), exponents, example=example)
-        if amount.symbol and unit is not None and not self._names(amount.symbol, unit):
+        if amount.symbol and unit is not None and not self._symbol_matches(amount.symbol, unit):
             held = unit.hex() if measure is None else measure.symbol
             raise InvalidArgument(
                 f"{holder} {held}, not {amount.symbol}.", advice=f"Give the amount in {held}."
@@ -103,7 +103,7 @@ class Session:
             )
         return parsed
 
-    def amount_beside(
+    def parse_option_amount(
         self, option: str, text: str, amount: ParsedAmount, account: AccountId
     ) -> ParsedAmount:
         """Parses the value of an option such as `--cap`, in the unit of `account`.
@@ -134,23 +134,23 @@ class Session:
         The ledger takes precedence if the key can read the account.
         """
         if account not in self._units:
-            row = self.row_of(account)
-            self._units[account] = self.noted_unit_of(account) if row is None else row.unit
+            row = self.fetch_account(account)
+            self._units[account] = self.cached_unit(account) if row is None else row.unit
         return self._units[account]
 
-    def noted_unit_of(self, account: AccountId) -> UnitId | None:
+    def cached_unit(self, account: AccountId) -> UnitId | None:
         entry = self.book.accounts.get(self.book.account_name(account))
         unit = None if entry is None else self.book.units.get(entry.unit)
         return None if unit is None else unit.id
 
-    def row_of(self, account: AccountId) -> AccountRow | None:
+    def fetch_account(self, account: AccountId) -> AccountRow | None:
         """Fetches an account, or returns None if the key cannot read it."""
         try:
             return self.client.accounts.get(account)
         except (AccessDenied, ConfigurationError):
             return None
 
-    def measure(self, unit: UnitId) -> Measure | None:
+    def unit_format(self, unit: UnitId) -> UnitFormat | None:
         """Returns a unit's symbol and decimals from the address book or the ledger.
 
         Returns None if the unit is unknown. On the ledger, only the issuer and auditors can read
@@ -159,39 +159,39 @@ class Session:
         if unit not in self._measures:
             symbol = self.book.symbol(unit)
             self._measures[unit] = (
-                Measure(symbol, self.book.units[symbol].exponent)
+                UnitFormat(symbol, self.book.units[symbol].exponent)
                 if symbol
-                else self.registered(unit)
+                else self.fetch_unit_format(unit)
             )
         return self._measures[unit]
 
-    def written(self, steps: int, unit: UnitId | None) -> str:
+    def format_amount(self, steps: int, unit: UnitId | None) -> str:
         """Formats an amount in its unit, or in minor units if the unit is unknown."""
-        measure = None if unit is None else self.measure(unit)
+        measure = None if unit is None else self.unit_format(unit)
         if measure is not None:
             return format_amount(steps, measure.symbol, measure.exponent)
-        return _in_steps(steps, unit)
+        return _format_minor_units(steps, unit)
 
-    def written_for(self, steps: int, account: AccountId) -> str:
+    def format_for(self, steps: int, account: AccountId) -> str:
         """Formats an amount in an account's unit. Does not raise if the lookup fails."""
-        noted = self._units.get(account) or self.noted_unit_of(account)
-        return self.written(steps, noted or afterwards(lambda: self.unit_of(account), None))
+        noted = self._units.get(account) or self.cached_unit(account)
+        return self.format_amount(steps, noted or try_read(lambda: self.unit_of(account), None))
 
-    def _names(self, symbol: str, unit: UnitId) -> bool:
+    def _symbol_matches(self, symbol: str, unit: UnitId) -> bool:
         entry = self.book.units.get(symbol)
-        measure = self.measure(unit)
+        measure = self.unit_format(unit)
         if entry is not None:
             return entry.id == unit
         return measure is not None and measure.symbol == symbol
 
-    def registered(self, unit: UnitId) -> Measure | None:
+    def fetch_unit_format(self, unit: UnitId) -> UnitFormat | None:
         """Fetches a unit's symbol and decimals, or None if no local key can read them."""
-        signer = find_signer(self, owner_of(issuance_account(unit)))
+        signer = find_signer(self, owner_matcher(issuance_account(unit)))
         try:
             record = self.client.units.registered(unit, signer=signer)
         except TallystickError:
             return None  # this affects only the formatting
-        return None if record is None else Measure(record.symbol, record.exponent)
+        return None if record is None else UnitFormat(record.symbol, record.exponent)
 
 
 def owns_account(opened: Session, signer: Signer, account: AccountId) -> bool:
@@ -204,11 +204,11 @@ def owns_account(opened: Session, signer: Signer, account: AccountId) -> bool:
     return row is not None and row.owner == signer.principal
 
 
-def owner_of(account: AccountId) -> Owns:
+def owner_matcher(account: AccountId) -> Owns:
     return lambda opened, signer: owns_account(opened, signer, account)
 
 
-def issuer_of(unit: str) -> Owns:
+def issuer_matcher(unit: str) -> Owns:
     """Returns a predicate that matches keys of a unit's issuer. The unit is given by symbol or
     ID.
     """
@@ -217,7 +217,9 @@ def issuer_of(unit: str) -> Owns:
     )
 
 
-def side_of(find: Callable[[Session, Signer], TwoSided | None], *, of_payer: bool | None) -> Owns:
+def party_matcher(
+    find: Callable[[Session, Signer], TwoSided | None], *, of_payer: bool | None
+) -> Owns:
     """Returns a predicate that matches keys of a row's payer or payee, or of either if `of_payer`
     is None.
 
@@ -280,7 +282,7 @@ def _signers(opened: Session) -> Iterator[Signer]:
     with suppress(ConfigurationError):
         yield opened.client.signer
     others = []
-    for held in held_keys(opened.directory):
+    for held in local_keys(opened.directory):
         principal = held.content.principal
         if principal is None:
             continue
@@ -292,9 +294,9 @@ def _signers(opened: Session) -> Iterator[Signer]:
     yield from others
 
 
-def room_for_keys(opened: Session) -> list[tuple[str, str]]:
+def key_quota_warning(opened: Session) -> list[tuple[str, str]]:
     """Returns a warning if the principal has almost reached its maximum number of keys."""
-    count = len(afterwards(opened.client.keys, ()))
+    count = len(try_read(opened.client.keys, ()))
     if count < _MANY_KEYS:
         return []
     advice = "revoke those that you do not need, and see the keys guide for the limits"
@@ -311,12 +313,12 @@ def _without_repeated_unit(words: Sequence[str]) -> str:
     return text if repeated is None else f"{repeated[1]} {repeated[2]}"
 
 
-def _in_steps(steps: int, unit: UnitId | None) -> str:
+def _format_minor_units(steps: int, unit: UnitId | None) -> str:
     of_unit = "" if unit is None else f" of unit {unit.hex()}"
     return f"{steps} minor unit{'' if steps == 1 else 's'}{of_unit}"
 
 
-def _confirm_minor_units(steps: int, unit: UnitId | None, measure: Measure | None) -> None:
+def _confirm_minor_units(steps: int, unit: UnitId | None, measure: UnitFormat | None) -> None:
     """On a terminal, warns that an amount without a unit is in minor units, or asks for
     confirmation.
 
@@ -326,7 +328,7 @@ def _confirm_minor_units(steps: int, unit: UnitId | None, measure: Measure | Non
     if not is_read or (measure is not None and measure.exponent == 0):
         return
     if measure is None:
-        meaning = f"{_in_steps(steps, unit)}."
+        meaning = f"{_format_minor_units(steps, unit)}."
     else:
         symbol, exponent = measure.symbol, measure.exponent
         whole = format_amount(steps * 10**exponent, symbol, exponent)

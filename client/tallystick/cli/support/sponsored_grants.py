@@ -8,7 +8,7 @@ from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from dataclasses import fields
 
-from tallystick.cli.support.posted_records import first_of
+from tallystick.cli.support.posted_records import first_or_none
 from tallystick.client import Client
 from tallystick.errors import ProtocolError
 from tallystick.reading.history import HistoryFilter, Outcome
@@ -45,7 +45,7 @@ def sponsored_grants(
     found = {each.account.account: each for each in client.grants(sponsor)}
     executed = HistoryFilter(outcome=Outcome.EXECUTED, since_ns=from_ns)
     for row in (each for each in accounts if each.account not in found):
-        if last := first_of(client.history(row.account, wanted=executed, page_size=1)):
+        if last := first_or_none(client.history(row.account, wanted=executed, page_size=1)):
             found[row.account] = GrantState(_terms(client, row, last.timestamp_ns), row)
     return [
         each

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from datetime import tzinfo
 from typing import Final
 
-from tallystick.cli.support.record_descriptions import EFFECTS, Names, said
+from tallystick.cli.support.record_descriptions import EFFECTS, Names, payer_verb
 from tallystick.statements.posting import Authority
 from tallystick.statements.statement import Flow, Statement
 from tallystick.texts.timestamps import LAST_NS, format_instant
@@ -38,7 +38,7 @@ _TO_THE_MINUTE: Final = "%Y-%m-%d %H:%M"
 
 
 @dataclass(frozen=True, slots=True)
-class Sheet:
+class StatementFormatter:
     """Formats one account's statement for display on a terminal.
 
     `texts` holds the display names of models and meters, by ID.
@@ -53,9 +53,9 @@ class Sheet:
     def title(self) -> str:
         """The heading line, with the account, period and opening balance."""
         made = self.made
-        since = self._time(made.from_ns) if made.from_ns else "the beginning"
-        until = self._time(made.to_ns) if made.to_ns < LAST_NS else "now"
-        opening = self._balance(made.opening.balance, made.opening.debits_pending)
+        since = self._format_time(made.from_ns) if made.from_ns else "the beginning"
+        until = self._format_time(made.to_ns) if made.to_ns < LAST_NS else "now"
+        opening = self._format_balance(made.opening.balance, made.opening.debits_pending)
         period = f"from {since} to {until}, {self.zone}"
         return f"{self.names.account(made.account)} {period}: opening balance {opening}"
 
@@ -63,7 +63,7 @@ class Sheet:
     def end(self) -> str:
         """The footer line, with the closing balance."""
         closing = self.made.closing
-        return f"closing balance {self._balance(closing.balance, closing.debits_pending)}"
+        return f"closing balance {self._format_balance(closing.balance, closing.debits_pending)}"
 
     def rows(self, keys: Sequence[str], *, with_usage: bool) -> Iterator[tuple[str, ...]]:
         """Yields the statement's rows for each grouping named in `keys`, followed by the total.
@@ -85,7 +85,11 @@ class Sheet:
     def _row(self, label: str, flow: Flow) -> tuple[str, ...]:
         change = flow.change
         money = change.credits_posted, change.debits_posted, change.debits_pending
-        return (label, str(flow.count), *(self._bare(each) if each else "" for each in money))
+        return (
+            label,
+            str(flow.count),
+            *(self._format_number(each) if each else "" for each in money),
+        )
 
     def _label(self, by: str, key: str, flow: Flow) -> str:
         if not key:
@@ -94,7 +98,9 @@ class Sheet:
             is_payee = flow.change.debits_posted == flow.change.debits_pending == 0
             is_effect = key in Cause.__members__
             return (
-                EFFECTS[Cause[key]][is_payee] if is_effect else said(Kind[key], is_payee=is_payee)
+                EFFECTS[Cause[key]][is_payee]
+                if is_effect
+                else payer_verb(Kind[key], is_payee=is_payee)
             )
         if by == "counterparty":
             return self.names.account(AccountId(bytes.fromhex(key)))
@@ -104,14 +110,14 @@ class Sheet:
             return self.texts[bytes.fromhex(key)]
         return self.names.id(bytes.fromhex(key)) if by in _IDS else key.replace("_", " ").lower()
 
-    def _balance(self, balance: int, held: int) -> str:
+    def _format_balance(self, balance: int, held: int) -> str:
         money = self.names.money(balance, self.made.unit)
         return (
             f"{money}, of which on hold {self.names.money(held, self.made.unit)}" if held else money
         )
 
-    def _bare(self, steps: int) -> str:
+    def _format_number(self, steps: int) -> str:
         return self.names.money(steps, self.made.unit).partition(" ")[0]
 
-    def _time(self, at_ns: int) -> str:
+    def _format_time(self, at_ns: int) -> str:
         return format_instant(at_ns, self.zone, _TO_THE_MINUTE)

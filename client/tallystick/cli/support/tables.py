@@ -42,7 +42,9 @@ def print_table(
     widths = column_widths(headings, rows, console.width)
     if widths is None:
         width = console.width
-        for line in _sentences(rows) if explains_itself else _blocks(headings, rows):
+        for line in (
+            _render_as_sentences(rows) if explains_itself else _render_as_blocks(headings, rows)
+        ):
             text = line if len(line) <= width else textwrap.fill(line, width, **_WHOLE_WORDS)
             print(text.rstrip(), file=console.file)
         return
@@ -86,7 +88,7 @@ def column_widths(
     columns = list(zip(*([heading.rstrip(">") for heading in headings], *rows), strict=True))
     wanted = [max(map(cell_len, column)) for column in columns]
     least = [
-        full if heading.endswith(">") else min(full, max(map(_least, column)))
+        full if heading.endswith(">") else min(full, max(map(_min_width, column)))
         for heading, column, full in zip(headings, columns, wanted, strict=True)
     ]
     room = width - _GAP * (len(columns) - 1)
@@ -98,7 +100,7 @@ def column_widths(
     return wanted
 
 
-def _least(cell: str) -> int:
+def _min_width(cell: str) -> int:
     """Returns the narrowest width at which a cell can wrap without splitting a number, ID or
     timestamp.
     """
@@ -114,11 +116,11 @@ def _least(cell: str) -> int:
     )
 
 
-def _sentences(rows: Sequence[Sequence[str]]) -> Iterator[str]:
+def _render_as_sentences(rows: Sequence[Sequence[str]]) -> Iterator[str]:
     return (_GAPS.join(filter(None, row)) for row in rows)
 
 
-def _blocks(headings: Sequence[str], rows: Sequence[Sequence[str]]) -> Iterator[str]:
+def _render_as_blocks(headings: Sequence[str], rows: Sequence[Sequence[str]]) -> Iterator[str]:
     labels = [heading.rstrip(">") for heading in headings]
     width = max(map(cell_len, labels))
     for number, row in enumerate(rows):

@@ -16,7 +16,7 @@ from tallystick.cli.support.address_book import (
     load_book,
 )
 from tallystick.cli.support.genesis_file import read_genesis
-from tallystick.cli.support.membership_file_matching import history_of
+from tallystick.cli.support.membership_file_matching import longest_history
 from tallystick.cli.support.output import CommandFailed
 from tallystick.cli.support.record_descriptions import Names
 from tallystick.cross_ledger.address_book import PROBABLY_FORGED, RemoteAddressBook, known_histories
@@ -52,7 +52,7 @@ class TrustedLedgers:
                 "The profile has no genesis file.", advice="Pass one with --genesis."
             )
 
-    def pick(self, origins: Sequence[tuple[Path, str]]) -> list[Genesis]:
+    def match_geneses(self, origins: Sequence[tuple[Path, str]]) -> list[Genesis]:
         """Returns the trusted genesis of each receipt's ledger, identified by the receipt's origin
         string.
 
@@ -91,7 +91,7 @@ class TrustedLedgers:
         self, genesis: Genesis, among: Sequence[Genesis], members: Sequence[Path] | None
     ) -> History:
         """Returns the longest known membership history of a ledger."""
-        found = [history_of(genesis, among, members, self.directory)]
+        found = [longest_history(genesis, among, members, self.directory)]
         found += [each for each in self._introduced.values() if each.genesis == genesis]
         return max(found, key=lambda history: len(history.steps))
 
@@ -103,7 +103,7 @@ class TrustedLedgers:
     def names(self, genesis: Genesis) -> Names:
         known = RemoteAddressBook(self.directory)
         if not self.name(genesis) and self._own in (None, genesis):
-            agents = known.agents().items()
+            agents = known.relayers().items()
             more = {each.account: agent for agent, each in agents if each.genesis == genesis}
             return Names(load_book(self.directory), have_ids=True, more=more)
         book = AddressBook(self.directory / FILE_NAME)

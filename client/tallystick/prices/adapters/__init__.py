@@ -33,10 +33,10 @@ from dataclasses import replace
 from typing import Final
 
 from tallystick.prices.adapters import anthropic, bedrock, cohere, gemini, openai, otel
-from tallystick.prices.adapters.base import Counts, Dialect, Null, Read, Reading
+from tallystick.prices.adapters.base import Counts, Dialect, FieldTracker, NullPolicy, Reading
 from tallystick.prices.adapters.streamed_responses import has_counts, join_events
 from tallystick.prices.adapters.unknown_fields import check_all_read
-from tallystick.prices.adapters.wrapped_responses import BATCH, unwrapped
+from tallystick.prices.adapters.wrapped_responses import BATCH, unwrap_response
 from tallystick.prices.errors import UsageReason, UsageRefused
 from tallystick.prices.price_lines import STANDARD
 
@@ -96,9 +96,9 @@ def read_usage(
             `UsageRefused.field`).
     """
     free = [free] if isinstance(free, str) else free
-    answer, is_batch = unwrapped(body)
-    null = Null.DECLARED if null_details_are_none else Null.REFUSED
-    counts = Counts(answer, null=null, read=Read(free=frozenset(free)))
+    answer, is_batch = unwrap_response(body)
+    null = NullPolicy.DECLARED if null_details_are_none else NullPolicy.REFUSED
+    counts = Counts(answer, null=null, read=FieldTracker(free=frozenset(free)))
     reading = _READERS[dialect or detect(answer)](counts)
     check_all_read(answer, counts.read)
     if is_batch:
@@ -132,7 +132,7 @@ def detect(body: Mapping[str, object]) -> Dialect:
                 UsageReason.UNKNOWN_SHAPE, f"A response nested in {inside[0]}", inside[0]
             )
         raise UsageRefused(UsageReason.NO_USAGE)
-    found = _of_usage(usage) if isinstance(usage, Mapping) else None
+    found = _dialect_from_usage(usage) if isinstance(usage, Mapping) else None
     if found is None and isinstance(usage, Mapping) and body.get("type") == "message":
         return Dialect.ANTHROPIC  # only Anthropic uses this type name
     if found is None:
@@ -140,7 +140,7 @@ def detect(body: Mapping[str, object]) -> Dialect:
     return found
 
 
-def _of_usage(usage: Mapping[str, object]) -> Dialect | None:
+def _dialect_from_usage(usage: Mapping[str, object]) -> Dialect | None:
     signs = (
         (Dialect.OPENAI_CHAT, usage.keys() & {"prompt_tokens", "completion_tokens"}),
         (Dialect.BEDROCK, usage.keys() & {"inputTokens", "outputTokens"}),

@@ -20,8 +20,8 @@ Sources: anthropic-sdk-python `types/usage.py`, `types/cache_creation.py`,
 from typing import Final
 
 from tallystick.prices.adapters import tool_call_fees
-from tallystick.prices.adapters.base import Counts, Dialect, Reading, rest
-from tallystick.prices.adapters.service_tiers import region_among, tier_in
+from tallystick.prices.adapters.base import Counts, Dialect, Reading, remainder
+from tallystick.prices.adapters.service_tiers import find_tier, region_from_fields
 from tallystick.prices.errors import UsageReason, UsageRefused
 from tallystick.prices.meters import Meter
 from tallystick.prices.usage import Usage
@@ -41,8 +41,8 @@ _ON_TOP: Final = frozenset({"compaction", "advisor_message"})
 
 def read(body: Counts) -> Reading:
     usage = body.root("usage").with_nulls_absent()
-    _refuse_foreign(usage)
-    _refuse_credit(usage)
+    _reject_openai_counts(usage)
+    _reject_fallback_credit(usage)
     model = body.text("model")
     notes: tuple[str, ...] = ()
     if body.text("type") == "message_delta" and not model:
@@ -52,37 +52,37 @@ def read(body: Counts) -> Reading:
             raise UsageRefused(
                 UsageReason.PART, f"The last event of a stream, without {where}", where
             )
-    made = usage.needed("output_tokens", UsageReason.NO_OUTPUT_COUNT)
-    thinking = usage.inner("output_tokens_details").optional("thinking_tokens")
+    made = usage.required("output_tokens", UsageReason.NO_OUTPUT_COUNT)
+    thinking = usage.nested("output_tokens_details").optional("thinking_tokens")
     used = Usage(
         {
-            Meter.INPUT: usage.needed("input_tokens", UsageReason.NO_INPUT_COUNT),
+            Meter.INPUT: usage.required("input_tokens", UsageReason.NO_INPUT_COUNT),
             Meter.CACHE_READ: usage.optional("cache_read_input_tokens"),
-            **_writes(usage),
-            Meter.OUTPUT: rest(made, thinking, "thinking tokens"),
+            **_cache_write_counts(usage),
+            Meter.OUTPUT: remainder(made, thinking, "thinking tokens"),
             Meter.REASONING: thinking,
-            **tool_call_fees.of_anthropic(body, usage),
+            **tool_call_fees.count_anthropic_searches(body, usage),
         }
     )
     for each in _on_top(usage, model):
         used += each
     lengths = [sum(call.optional(key) for key in _ALL[:3]) for call in usage.objects("iterations")]
     used = Usage(dict(used), lengths)
-    tier = tier_in(body, usage)
-    region = region_among((usage, "inference_geo"))
+    tier = find_tier(body, usage)
+    region = region_from_fields((usage, "inference_geo"))
     return Reading(Dialect.ANTHROPIC, used, model, tier, region, notes)
 
 
-def _writes(usage: Counts) -> dict[Meter, int]:
+def _cache_write_counts(usage: Counts) -> dict[Meter, int]:
     total = usage.count("cache_creation_input_tokens")
     if not usage.has("cache_creation"):
         return {Meter.CACHE_WRITE: total or 0}
-    split = usage.inner("cache_creation")
+    split = usage.nested("cache_creation")
     short = split.optional("ephemeral_5m_input_tokens")
     long = split.optional("ephemeral_1h_input_tokens")
     if total is None:
         total = short + long
-    unstated = rest(total, short + long, "cache_creation")
+    unstated = remainder(total, short + long, "cache_creation")
     if unstated and short + long:
         detail = f"cache_creation: {short + long} of {total}"
         raise UsageRefused(UsageReason.TOTAL_MISMATCH, detail, usage.where("cache_creation"))
@@ -102,12 +102,12 @@ def _on_top(usage: Counts, model: str) -> list[Usage]:
             detail = f"{each.where('model')}: {each.text('model')}"
             each.refuse(UsageReason.OTHER_MODEL, "model", detail)
         elif kind in _ON_TOP:
-            writes = _writes(each)
+            writes = _cache_write_counts(each)
             read = each.optional("cache_read_input_tokens")
             counts = {Meter.INPUT: each.optional("input_tokens"), Meter.CACHE_READ: read, **writes}
             on_top.append(Usage({**counts, Meter.OUTPUT: each.optional("output_tokens")}))
         elif kind in _OF_THE_MESSAGE:
-            _writes(each)
+            _cache_write_counts(each)
             for key in _ALL:
                 of_the_message[key] += each.optional(key)
         else:
@@ -119,24 +119,24 @@ def _on_top(usage: Counts, model: str) -> list[Usage]:
     return on_top
 
 
-def _refuse_foreign(usage: Counts) -> None:
+def _reject_openai_counts(usage: Counts) -> None:
     """Rejects a response that also has OpenAI-style cache counts.
 
     OpenAI includes cached tokens in its input count, and Anthropic does not.
     """
-    details = usage.inner("input_tokens_details")
+    details = usage.nested("input_tokens_details")
     for key in ("cached_tokens", "cache_write_tokens"):
         if details.optional(key):
             where = details.where(key)
             raise UsageRefused(UsageReason.FOREIGN_COUNTS, where, where)
 
 
-def _refuse_credit(usage: Counts) -> None:
+def _reject_fallback_credit(usage: Counts) -> None:
     """Rejects a response to which Anthropic applied a `fallback_credit`.
 
     Such a response was billed as if a different model had served all of it.
     """
-    status = usage.inner("fallback_credit").inner("status")
+    status = usage.nested("fallback_credit").nested("status")
     kind = status.text("type")
     if kind == "not_applied":
         status.text("reason")

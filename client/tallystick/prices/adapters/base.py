@@ -67,7 +67,7 @@ class Reading:
     unstated: frozenset[Meter] = frozenset()
 
 
-class Null(Enum):
+class NullPolicy(Enum):
     """How to treat a JSON null in a response field that should hold a count."""
 
     REFUSED = "the server knows the count and leaves it out"
@@ -76,7 +76,7 @@ class Null(Enum):
 
 
 @dataclass(slots=True)
-class Read:
+class FieldTracker:
     """Tracks which fields of a response have been read, and which the caller declared free of
     charge.
 
@@ -112,23 +112,23 @@ class Counts:
         values: Mapping[str, object],
         path: str = "",
         *,
-        null: Null | None = None,
+        null: NullPolicy | None = None,
         null_is_absent: bool = False,
         has_snake_names: bool = False,
-        read: Read | None = None,
+        read: FieldTracker | None = None,
     ) -> None:
         self._values = values
         self._path = path
-        self._null = null or (Null.ABSENT if null_is_absent else Null.REFUSED)
+        self._null = null or (NullPolicy.ABSENT if null_is_absent else NullPolicy.REFUSED)
         self._has_snake_names = has_snake_names
-        self.read = Read() if read is None else read
+        self.read = FieldTracker() if read is None else read
 
     def with_nulls_absent(self) -> "Counts":
         """Returns a view that treats null values as missing."""
-        return self._made(self._values, self._path, null=Null.ABSENT)
+        return self._child_view(self._values, self._path, null=NullPolicy.ABSENT)
 
     def with_snake_names(self) -> "Counts":
-        return self._made(self._values, self._path, has_snake_names=True)
+        return self._child_view(self._values, self._path, has_snake_names=True)
 
     def where(self, key: str) -> str:
         """Returns the full path of a field, for use in error messages."""
@@ -138,7 +138,7 @@ class Counts:
         """Returns whether the field is present, even if it is null."""
         return self._name(key) in self._values
 
-    def says(self, key: str) -> bool:
+    def has_value(self, key: str) -> bool:
         """Returns whether the field is present and not empty."""
         return bool(self._values.get(self._name(key)))
 
@@ -166,14 +166,14 @@ class Counts:
         """
         return self.count(key) or 0
 
-    def needed(self, key: str, reason: UsageReason) -> int:
+    def required(self, key: str, reason: UsageReason) -> int:
         """Returns a count, or raises `UsageRefused` with `reason` if it is missing."""
         count = self.count(key)
         if count is None:
             raise UsageRefused(reason, self.where(key), self.where(key))
         return count
 
-    def inner(self, key: str) -> "Counts":
+    def nested(self, key: str) -> "Counts":
         """Returns a nested object, which is empty if the field is missing.
 
         Raises:
@@ -184,13 +184,13 @@ class Counts:
             value = {}
         if not isinstance(value, Mapping):
             raise UsageRefused(UsageReason.UNKNOWN_SHAPE, self.where(key), self.where(key))
-        return self._made(value, f"{self.where(key)}.")
+        return self._child_view(value, f"{self.where(key)}.")
 
     def root(self, key: str) -> "Counts":
         """Returns the usage object at `key`, or raises `UsageRefused` if it is missing."""
         if self._values.get(self._name(key)) is None:
             raise UsageRefused(UsageReason.NO_USAGE, self._name(key))
-        return self.inner(key)
+        return self.nested(key)
 
     def objects(self, key: str) -> list["Counts"]:
         """Returns a list of nested objects, which is empty if the field is missing.
@@ -204,20 +204,20 @@ class Counts:
         if not isinstance(value, list) or not all(isinstance(each, Mapping) for each in value):
             raise UsageRefused(UsageReason.UNKNOWN_SHAPE, self.where(key), self.where(key))
         where = self.where(key)
-        return [self._made(each, f"{where}[{place}].") for place, each in enumerate(value)]
+        return [self._child_view(each, f"{where}[{place}].") for place, each in enumerate(value)]
 
     def items(self, key: str) -> Iterator["Counts"]:
         """Yields the objects in a list field, ignoring values of any other type."""
         value = self._values.get(self._name(key))
         for place, each in enumerate(value if isinstance(value, list) else ()):
             if isinstance(each, Mapping):
-                yield self._made(each, f"{self.where(key)}[{place}].", null=Null.ABSENT)
+                yield self._child_view(each, f"{self.where(key)}[{place}].", null=NullPolicy.ABSENT)
 
     def part(self, key: str) -> "Counts":
         """Returns a nested object without validation, or an empty one if there is none."""
         value = self._values.get(self._name(key))
         found = value if isinstance(value, Mapping) else {}
-        return self._made(found, f"{self.where(key)}.", null=Null.ABSENT)
+        return self._child_view(found, f"{self.where(key)}.", null=NullPolicy.ABSENT)
 
     def texts(self, key: str) -> list[str]:
         """Returns the non-empty strings in a list field."""
@@ -250,19 +250,19 @@ class Counts:
             return None
         where = self.where(key)
         value = self._values[name]
-        if value is None and self._null is Null.REFUSED:
+        if value is None and self._null is NullPolicy.REFUSED:
             raise UsageRefused(UsageReason.NULL_DETAILS, where, where)
         self.read.paths.add(where)
-        if value is None and self._null is Null.DECLARED:
+        if value is None and self._null is NullPolicy.DECLARED:
             self.read.nulls.add(where)
         return value
 
-    def _made(
+    def _child_view(
         self,
         values: Mapping[str, object],
         path: str,
         *,
-        null: Null | None = None,
+        null: NullPolicy | None = None,
         has_snake_names: bool = False,
     ) -> "Counts":
         return Counts(
@@ -274,7 +274,7 @@ class Counts:
         )
 
 
-def rest(whole: int, parts: int, what: str, reason: UsageReason | None = None) -> int:
+def remainder(whole: int, parts: int, what: str, reason: UsageReason | None = None) -> int:
     """Returns `whole - parts`, or raises `UsageRefused` if that would be negative.
 
     The error's reason defaults to PART_ABOVE_WHOLE.
@@ -285,7 +285,7 @@ def rest(whole: int, parts: int, what: str, reason: UsageReason | None = None) -
     return whole - parts
 
 
-def agreed(*stated: tuple[Counts, str]) -> int:
+def consistent_count(*stated: tuple[Counts, str]) -> int:
     """Returns the count that several equivalent fields agree on, or 0 if none is set.
 
     Raises:
@@ -299,7 +299,7 @@ def agreed(*stated: tuple[Counts, str]) -> int:
     return next(iter(counts.values()), 0)
 
 
-def tier_of(stated: str) -> str:
+def normalize_tier(stated: str) -> str:
     """Maps a provider's service tier to its name in price catalogs. Unknown names are
     lowercased.
     """

@@ -10,8 +10,8 @@ Source: the API reference of ConverseResponse, TokenUsage, CacheDetail and Servi
 
 from typing import Final
 
-from tallystick.prices.adapters.base import Counts, Dialect, Reading, agreed, rest
-from tallystick.prices.adapters.service_tiers import tier_in
+from tallystick.prices.adapters.base import Counts, Dialect, Reading, consistent_count, remainder
+from tallystick.prices.adapters.service_tiers import find_tier
 from tallystick.prices.errors import UsageReason, UsageRefused
 from tallystick.prices.meters import Meter
 from tallystick.prices.usage import Usage
@@ -21,10 +21,12 @@ _LIFETIMES: Final = {"5m": Meter.CACHE_WRITE_5M, "1h": Meter.CACHE_WRITE_1H}
 
 def read(body: Counts) -> Reading:
     usage = body.root("usage")
-    given = usage.needed("inputTokens", UsageReason.NO_INPUT_COUNT)
-    made = usage.needed("outputTokens", UsageReason.NO_OUTPUT_COUNT)
-    cached = agreed((usage, "cacheReadInputTokens"), (usage, "cacheReadInputTokenCount"))
-    written = agreed((usage, "cacheWriteInputTokens"), (usage, "cacheWriteInputTokenCount"))
+    given = usage.required("inputTokens", UsageReason.NO_INPUT_COUNT)
+    made = usage.required("outputTokens", UsageReason.NO_OUTPUT_COUNT)
+    cached = consistent_count((usage, "cacheReadInputTokens"), (usage, "cacheReadInputTokenCount"))
+    written = consistent_count(
+        (usage, "cacheWriteInputTokens"), (usage, "cacheWriteInputTokenCount")
+    )
     total = usage.count("totalTokens")
     if total is not None and total != given + made + cached + written:
         where = usage.where("totalTokens")
@@ -39,11 +41,11 @@ def read(body: Counts) -> Reading:
     counts = {
         Meter.INPUT: given,
         Meter.CACHE_READ: cached,
-        Meter.CACHE_WRITE: rest(written, sum(writes.values()), "cacheDetails"),
+        Meter.CACHE_WRITE: remainder(written, sum(writes.values()), "cacheDetails"),
         **writes,
         Meter.OUTPUT: made,
     }
-    tier = tier_in(
+    tier = find_tier(
         body,
         usage,
         (body.part("serviceTier"), "type"),

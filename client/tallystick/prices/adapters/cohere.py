@@ -14,14 +14,14 @@ from tallystick.prices.usage import Usage
 
 def read(body: Counts) -> Reading:
     usage = body.root("usage" if body.has("usage") else "meta")
-    billed = usage.inner("billed_units")
+    billed = usage.nested("billed_units")
     for key in ("input_tokens", "output_tokens"):
-        usage.inner("tokens").optional(key)
+        usage.nested("tokens").optional(key)
     usage.optional("cached_tokens")  # part of `tokens`, not of the billed units
     searches = billed.optional("search_units")
     given = billed.optional("input_tokens")
     if not searches:
-        given = billed.needed("input_tokens", UsageReason.NO_INPUT_COUNT)
+        given = billed.required("input_tokens", UsageReason.NO_INPUT_COUNT)
     counts = {
         Meter.INPUT: given,
         Meter.INPUT_IMAGE: billed.optional("image_tokens"),

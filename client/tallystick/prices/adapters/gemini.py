@@ -15,8 +15,8 @@ Source: google-genai `types.py`, GenerateContentResponseUsageMetadata and UsageM
 from typing import Final
 
 from tallystick.prices.adapters import tool_call_fees
-from tallystick.prices.adapters.base import Counts, Dialect, Reading, agreed, rest
-from tallystick.prices.adapters.service_tiers import tier_in
+from tallystick.prices.adapters.base import Counts, Dialect, Reading, consistent_count, remainder
+from tallystick.prices.adapters.service_tiers import find_tier
 from tallystick.prices.errors import UsageReason, UsageRefused
 from tallystick.prices.meters import SPEAKS, Meter
 from tallystick.prices.usage import Usage
@@ -55,16 +55,16 @@ def read(body: Counts) -> Reading:
     if body.has("usage_metadata") and not body.has("usageMetadata"):
         body = body.with_snake_names()
     usage = body.root("usageMetadata").with_nulls_absent()
-    prompt = usage.needed("promptTokenCount", UsageReason.NO_INPUT_COUNT)
+    prompt = usage.required("promptTokenCount", UsageReason.NO_INPUT_COUNT)
     cached = usage.optional("cachedContentTokenCount")
     tools = usage.optional("toolUsePromptTokenCount")
     thoughts = usage.optional("thoughtsTokenCount")
-    made = _made(usage, prompt + tools + thoughts)
-    rest(prompt, cached, "cached tokens", UsageReason.CACHE_ABOVE_INPUT)
+    made = _output_tokens(usage, prompt + tools + thoughts)
+    remainder(prompt, cached, "cached tokens", UsageReason.CACHE_ABOVE_INPUT)
 
     of_embedding = "promptTokenDetails" if usage.has("promptTokenDetails") else ""
     prompt_by = _by_modality(usage, of_embedding or "promptTokensDetails", prompt)
-    cached_by = _cached(usage, cached, prompt_by)
+    cached_by = _cached_by_modality(usage, cached, prompt_by)
     tools_by = _by_modality(usage, "toolUsePromptTokensDetails", tools)
     live = usage.has("responseTokensDetails")
     details = "responseTokensDetails" if live else "candidatesTokensDetails"
@@ -72,27 +72,27 @@ def read(body: Counts) -> Reading:
 
     counts = {meter: made_by[modality] for modality, meter in _OUTPUT.items()}
     for modality, meter in _INPUT.items():
-        fresh = rest(prompt_by[modality], cached_by[modality], f"cached {modality} tokens")
+        fresh = remainder(prompt_by[modality], cached_by[modality], f"cached {modality} tokens")
         from_tools = 0 if modality == _TEXT else tools_by[modality]
         counts[meter] = fresh + from_tools
         counts[_CACHED[modality]] = cached_by[modality]
     counts[Meter.INPUT_TOOL] = tools_by[_TEXT]
     counts[Meter.REASONING] = thoughts
-    tier = tier_in(body, usage)
+    tier = find_tier(body, usage)
     model = body.text("modelVersion")
     if SPEAKS.search(model):  # speech models output only audio, even if the details do not say so
         counts[Meter.OUTPUT_AUDIO] += counts.pop(Meter.OUTPUT)
-    charged = tool_call_fees.of_gemini(body, usage, model, tools)
+    charged = tool_call_fees.count_gemini_grounding(body, usage, model, tools)
     notes = (tool_call_fees.SEARCH_NOTE,) if any(charged.values()) else ()
     return Reading(Dialect.GEMINI, Usage(counts | charged), model, tier, notes=notes)
 
 
-def _made(usage: Counts, before: int) -> int:
+def _output_tokens(usage: Counts, before: int) -> int:
     """Returns the output token count, after checking it against the response's total token
     count.
     """
     is_said = any(usage.count(key) is not None for key in _MADE)
-    made = agreed(*((usage, key) for key in _MADE))
+    made = consistent_count(*((usage, key) for key in _MADE))
     total = usage.count("totalTokenCount")
     if not is_said:
         if total != before and not usage.has("promptTokenDetails"):
@@ -118,11 +118,11 @@ def _by_modality(usage: Counts, key: str, whole: int) -> dict[str, int]:
             where = each.where("modality")
             raise UsageRefused(UsageReason.UNKNOWN_SHAPE, f"{where}={stated!r}", where)
         counts[modality] += each.optional("tokenCount")
-    counts[_TEXT] += rest(whole, sum(counts.values()), key)
+    counts[_TEXT] += remainder(whole, sum(counts.values()), key)
     return counts
 
 
-def _cached(usage: Counts, cached: int, prompt_by: dict[str, int]) -> dict[str, int]:
+def _cached_by_modality(usage: Counts, cached: int, prompt_by: dict[str, int]) -> dict[str, int]:
     """Splits the cached token count by modality, such as text or audio.
 
     The response must give the breakdown if the prompt has several modalities.

@@ -28,8 +28,8 @@ Sources: openai-python `types/completion_usage.py`, `types/responses/response_us
 from typing import Final
 
 from tallystick.prices.adapters import tool_call_fees
-from tallystick.prices.adapters.base import Counts, Dialect, Reading, agreed, rest
-from tallystick.prices.adapters.service_tiers import region_among, tier_in
+from tallystick.prices.adapters.base import Counts, Dialect, Reading, consistent_count, remainder
+from tallystick.prices.adapters.service_tiers import find_tier, region_from_fields
 from tallystick.prices.errors import UsageReason, UsageRefused
 from tallystick.prices.meters import Meter
 from tallystick.prices.usage import Usage
@@ -64,19 +64,19 @@ _HIDDEN_OUTPUT: Final = frozenset({Meter.REASONING, *_OUTPUT.values()})
 
 def read_chat(body: Counts) -> Reading:
     usage = body.root("usage")
-    given = usage.needed("prompt_tokens", UsageReason.NO_INPUT_COUNT)
+    given = usage.required("prompt_tokens", UsageReason.NO_INPUT_COUNT)
     made = usage.count("completion_tokens")
     if made is None:
         if usage.count("total_tokens") != given:
             where = usage.where("completion_tokens")
             raise UsageRefused(UsageReason.NO_OUTPUT_COUNT, where, where)
         made = 0
-    details = _details(usage, "prompt_tokens_details", "prompt_token_details")
-    outputs = usage.inner("completion_tokens_details")
-    counts = _input(given, usage, details)
-    counts |= _output(given, made, usage, outputs)
-    counts |= tool_call_fees.of_chat(body, usage, details)
-    return _reading(Dialect.OPENAI_CHAT, body, usage, given + made, counts)
+    details = _token_details(usage, "prompt_tokens_details", "prompt_token_details")
+    outputs = usage.nested("completion_tokens_details")
+    counts = _input_counts(given, usage, details)
+    counts |= _output_counts(given, made, usage, outputs)
+    counts |= tool_call_fees.count_chat_searches(body, usage, details)
+    return _read_usage(Dialect.OPENAI_CHAT, body, usage, given + made, counts)
 
 
 def read_responses(body: Counts) -> Reading:
@@ -84,11 +84,11 @@ def read_responses(body: Counts) -> Reading:
     usage = body.root("usage")
     kind = body.text("type")
     is_transcription = usage.text("type") == "tokens" or kind.startswith("transcript.")
-    given = usage.needed("input_tokens", UsageReason.NO_INPUT_COUNT)
-    made = usage.needed("output_tokens", UsageReason.NO_OUTPUT_COUNT)
-    details = _details(usage, "input_tokens_details", "input_token_details")
-    outputs = _details(usage, "output_tokens_details", "output_token_details")
-    counts = _input(given, usage, details)
+    given = usage.required("input_tokens", UsageReason.NO_INPUT_COUNT)
+    made = usage.required("output_tokens", UsageReason.NO_OUTPUT_COUNT)
+    details = _token_details(usage, "input_tokens_details", "input_token_details")
+    outputs = _token_details(usage, "output_tokens_details", "output_token_details")
+    counts = _input_counts(given, usage, details)
     says_how = usage.has("output_tokens_details") or usage.has("output_token_details")
     if is_transcription and given and not details.has("audio_tokens"):
         where = usage.where("input_token_details")
@@ -101,11 +101,11 @@ def read_responses(body: Counts) -> Reading:
     elif not says_how and (of_images or kind.startswith(("image_generation.", "image_edit."))):
         counts[Meter.OUTPUT_IMAGE] = made
     else:
-        counts |= _output(given, made, usage, outputs)
-    charged = tool_call_fees.of_responses(body)
+        counts |= _output_counts(given, made, usage, outputs)
+    charged = tool_call_fees.count_responses_tools(body)
     counts |= charged
     notes = (tool_call_fees.CONTAINER_NOTE,) if charged[Meter.CODE_SESSION] else ()
-    return _reading(Dialect.OPENAI_RESPONSES, body, usage, given + made, counts, notes)
+    return _read_usage(Dialect.OPENAI_RESPONSES, body, usage, given + made, counts, notes)
 
 
 def read_embeddings(body: Counts) -> Reading:
@@ -114,22 +114,22 @@ def read_embeddings(body: Counts) -> Reading:
     Raises `UsageRefused` (FOREIGN_COUNTS) if the response has completion tokens.
     """
     usage = body.root("usage")
-    given = usage.needed("prompt_tokens", UsageReason.NO_INPUT_COUNT)
+    given = usage.required("prompt_tokens", UsageReason.NO_INPUT_COUNT)
     if usage.optional("completion_tokens"):
         raise UsageRefused(UsageReason.FOREIGN_COUNTS, "usage.completion_tokens")
-    counts = _input(given, usage, usage.inner("prompt_tokens_details"))
-    return _reading(Dialect.OPENAI_EMBEDDINGS, body, usage, given, counts)
+    counts = _input_counts(given, usage, usage.nested("prompt_tokens_details"))
+    return _read_usage(Dialect.OPENAI_EMBEDDINGS, body, usage, given, counts)
 
 
 def read_duration(body: Counts) -> Reading:
     usage = body.root("usage")
     usage.text("type")
-    seconds = usage.needed("seconds", UsageReason.NO_INPUT_COUNT)
+    seconds = usage.required("seconds", UsageReason.NO_INPUT_COUNT)
     model = body.text("model")
     return Reading(Dialect.OPENAI_DURATION, Usage({Meter.AUDIO_SECOND_IN: seconds}), model)
 
 
-def _reading(
+def _read_usage(
     dialect: Dialect,
     body: Counts,
     usage: Counts,
@@ -138,38 +138,44 @@ def _reading(
     notes: tuple[str, ...] = (),
 ) -> Reading:
     stated = usage.count("total_tokens")
-    beside = _beside(total, usage, counts[Meter.REASONING]) if Meter.REASONING in counts else 0
+    beside = (
+        _extra_reasoning_tokens(total, usage, counts[Meter.REASONING])
+        if Meter.REASONING in counts
+        else 0
+    )
     if stated is not None and stated != total + beside:
         detail = f"usage.total_tokens={stated}, not {total}"
         raise UsageRefused(UsageReason.TOTAL_MISMATCH, detail, "usage.total_tokens")
-    tier = tier_in(body, usage)
-    region = region_among((usage, "inference_geo"))
+    tier = find_tier(body, usage)
+    region = region_from_fields((usage, "inference_geo"))
     used = Usage(counts)
-    return Reading(dialect, used, body.text("model"), tier, region, notes, _unstated(usage, used))
+    return Reading(
+        dialect, used, body.text("model"), tier, region, notes, _uncertain_meters(usage, used)
+    )
 
 
-def _details(usage: Counts, usual: str, other: str) -> Counts:
+def _token_details(usage: Counts, usual: str, other: str) -> Counts:
     """Returns a usage object's token details, found under the standard field name or an alternative
     one.
     """
-    return usage.inner(other if usage.has(other) and not usage.has(usual) else usual)
+    return usage.nested(other if usage.has(other) and not usage.has(usual) else usual)
 
 
-def _input(given: int, usage: Counts, details: Counts) -> dict[Meter, int]:
-    cached = _cached(given, usage, details)
-    written, by_life = _written(usage, details)
-    rest(given, cached + written, "cached tokens", UsageReason.CACHE_ABOVE_INPUT)
+def _input_counts(given: int, usage: Counts, details: Counts) -> dict[Meter, int]:
+    cached = _cached_tokens(given, usage, details)
+    written, by_life = _cache_write_tokens(usage, details)
+    remainder(given, cached + written, "cached tokens", UsageReason.CACHE_ABOVE_INPUT)
     parts = {meter: details.optional(key) for key, meter in _INPUT.items()}
     special = sum(parts.values())
     _check_text(details, given - special, given - special - cached - written)
     cached_parts = _cached_parts(cached, written, parts, details)
     for meter, cached_meter in _CACHED.items():
         what = f"cached {meter.label}"
-        parts[meter] = rest(parts[meter], cached_parts.get(cached_meter, 0), what)
-    plain_cached = rest(cached, sum(cached_parts.values()), "parts of cached tokens")
+        parts[meter] = remainder(parts[meter], cached_parts.get(cached_meter, 0), what)
+    plain_cached = remainder(cached, sum(cached_parts.values()), "parts of cached tokens")
     special = sum(parts.values()) + cached + written
     return {
-        Meter.INPUT: rest(given, special, "parts of the prompt"),
+        Meter.INPUT: remainder(given, special, "parts of the prompt"),
         **parts,
         Meter.CACHE_READ: plain_cached,
         **cached_parts,
@@ -177,9 +183,9 @@ def _input(given: int, usage: Counts, details: Counts) -> dict[Meter, int]:
     }
 
 
-def _cached(given: int, usage: Counts, details: Counts) -> int:
+def _cached_tokens(given: int, usage: Counts, details: Counts) -> int:
     """Returns the cached input token count, which providers report under many names."""
-    cached = agreed(
+    cached = consistent_count(
         (details, "cached_tokens"),
         (usage, "cached_tokens"),
         (usage, "num_cached_tokens"),
@@ -189,28 +195,28 @@ def _cached(given: int, usage: Counts, details: Counts) -> int:
     if missed is not None and missed + cached != given:
         detail = f"usage.prompt_cache_miss_tokens={missed}, not {given - cached}"
         raise UsageRefused(UsageReason.CONTRADICTS, detail, "usage.prompt_cache_miss_tokens")
-    _refuse_unless_repeated(usage, _READ, cached)
+    _check_cache_counts_agree(usage, _READ, cached)
     return cached
 
 
-def _written(usage: Counts, details: Counts) -> tuple[int, dict[Meter, int]]:
+def _cache_write_tokens(usage: Counts, details: Counts) -> tuple[int, dict[Meter, int]]:
     """Returns the tokens written to the cache, in total and by cache lifetime."""
-    written = agreed((details, "cache_write_tokens"), (details, "cache_creation_tokens"))
-    _refuse_unless_repeated(usage, _WRITTEN, written)
+    written = consistent_count((details, "cache_write_tokens"), (details, "cache_creation_tokens"))
+    _check_cache_counts_agree(usage, _WRITTEN, written)
     lives = details.with_nulls_absent()
-    openai = lives.inner("cache_write_tokens_details")
-    anthropic = lives.inner("cache_creation_token_details")
+    openai = lives.nested("cache_write_tokens_details")
+    anthropic = lives.nested("cache_creation_token_details")
     by_life = {
         Meter.CACHE_WRITE_5M: anthropic.optional("ephemeral_5m_input_tokens"),
         Meter.CACHE_WRITE_1H: anthropic.optional("ephemeral_1h_input_tokens"),
         Meter.CACHE_WRITE_12H: openai.optional("ttl_12h_tokens"),
     }
     openai.optional("ttl_30m_tokens")  # the default lifetime
-    usual = rest(written, sum(by_life.values()), "cache write tokens by lifetime")
+    usual = remainder(written, sum(by_life.values()), "cache write tokens by lifetime")
     return written, {Meter.CACHE_WRITE: usual, **by_life}
 
 
-def _refuse_unless_repeated(usage: Counts, key: str, known: int) -> None:
+def _check_cache_counts_agree(usage: Counts, key: str, known: int) -> None:
     """Rejects a response whose Anthropic-style cache count differs from the count already read,
     `known`.
     """
@@ -234,32 +240,32 @@ def _cached_parts(
     matters = any(parts.values()) and cached + written > 0
     if matters and (written or not details.has("cached_tokens_details")):
         raise UsageRefused(UsageReason.AMBIGUOUS_OVERLAP, "cached tokens and non-text tokens")
-    split = (details if matters else details.with_nulls_absent()).inner("cached_tokens_details")
+    split = (details if matters else details.with_nulls_absent()).nested("cached_tokens_details")
     found = {_CACHED[meter]: split.optional(key) for key, meter in _INPUT.items()}
     _check_text(split, cached - sum(found.values()))
     return found
 
 
-def _output(given: int, made: int, usage: Counts, details: Counts) -> dict[Meter, int]:
-    reasoning = agreed((details, "reasoning_tokens"), (usage, "reasoning_tokens"))
+def _output_counts(given: int, made: int, usage: Counts, details: Counts) -> dict[Meter, int]:
+    reasoning = consistent_count((details, "reasoning_tokens"), (usage, "reasoning_tokens"))
     parts = {meter: details.optional(key) for key, meter in _OUTPUT.items()}
     for key in ("accepted_prediction_tokens", "rejected_prediction_tokens"):
         details.optional(key)  # billed like other output
-    inside = reasoning - _beside(given + made, usage, reasoning)
+    inside = reasoning - _extra_reasoning_tokens(given + made, usage, reasoning)
     if not details.has("reasoning_tokens") and inside:
         usage.refuse(UsageReason.AMBIGUOUS_OVERLAP, "reasoning_tokens")
     special = sum(parts.values())
-    text = rest(made, special + inside, "parts of the output")
+    text = remainder(made, special + inside, "parts of the output")
     _check_text(details, text, made - special)
     return {Meter.OUTPUT: text, Meter.REASONING: reasoning, **parts}
 
 
-def _beside(total: int, usage: Counts, reasoning: int) -> int:
+def _extra_reasoning_tokens(total: int, usage: Counts, reasoning: int) -> int:
     """Returns the reasoning tokens that are not included in the output token count."""
     return reasoning if reasoning and usage.count("total_tokens") == total + reasoning else 0
 
 
-def _unstated(usage: Counts, used: Usage) -> frozenset[Meter]:
+def _uncertain_meters(usage: Counts, used: Usage) -> frozenset[Meter]:
     """Returns the meters whose usage is uncertain because a field of the response is null."""
     hidden: set[Meter] = set()
     for where in usage.read.nulls:

@@ -17,8 +17,15 @@ Source: the attribute registry of semantic-conventions-genai (status: developmen
 from collections.abc import Mapping
 from typing import Final
 
-from tallystick.prices.adapters.base import Counts, Dialect, Reading, agreed, rest, tier_of
-from tallystick.prices.adapters.service_tiers import tier_among
+from tallystick.prices.adapters.base import (
+    Counts,
+    Dialect,
+    Reading,
+    consistent_count,
+    normalize_tier,
+    remainder,
+)
+from tallystick.prices.adapters.service_tiers import tier_from_fields
 from tallystick.prices.errors import UsageReason, UsageRefused
 from tallystick.prices.meters import Meter
 from tallystick.prices.price_lines import STANDARD
@@ -53,7 +60,7 @@ _TIER: Final = "openai.response.service_tier"
 _ASKED: Final = "openai.request.service_tier"
 
 
-def attributes_of(body: Mapping[str, object]) -> Mapping[str, object] | None:
+def usage_attributes(body: Mapping[str, object]) -> Mapping[str, object] | None:
     """Returns a span's attributes if they include GenAI usage, or else None."""
     found = body.get("attributes")
     if isinstance(found, list):  # OTLP: [{"key": …, "value": {"intValue": "5"}}]
@@ -66,19 +73,19 @@ def attributes_of(body: Mapping[str, object]) -> Mapping[str, object] | None:
 
 
 def read(attributes: Counts) -> Reading:
-    given = _needed(attributes, _GIVEN, UsageReason.NO_INPUT_COUNT)
-    made = _needed(attributes, _MADE, UsageReason.NO_OUTPUT_COUNT)
-    cached = agreed(*_named(attributes, _CACHED))
-    written = agreed(*_named(attributes, _WRITTEN))
-    reasoning = agreed(*_named(attributes, _REASONING))
+    given = _required_count(attributes, _GIVEN, UsageReason.NO_INPUT_COUNT)
+    made = _required_count(attributes, _MADE, UsageReason.NO_OUTPUT_COUNT)
+    cached = consistent_count(*_find_attributes(attributes, _CACHED))
+    written = consistent_count(*_find_attributes(attributes, _WRITTEN))
+    reasoning = consistent_count(*_find_attributes(attributes, _REASONING))
     fresh = given
     if not _is_beside(attributes, given + made, cached + written):
-        fresh = rest(given, cached + written, "cached tokens", UsageReason.CACHE_ABOVE_INPUT)
+        fresh = remainder(given, cached + written, "cached tokens", UsageReason.CACHE_ABOVE_INPUT)
     counts = {
         Meter.INPUT: fresh,
         Meter.CACHE_READ: cached,
         Meter.CACHE_WRITE: written,
-        Meter.OUTPUT: rest(made, reasoning, "reasoning tokens"),
+        Meter.OUTPUT: remainder(made, reasoning, "reasoning tokens"),
         Meter.REASONING: reasoning,
     }
     model = attributes.text("gen_ai.response.model")
@@ -87,7 +94,7 @@ def read(attributes: Counts) -> Reading:
 
 def _is_beside(attributes: Counts, total: int, cached: int) -> bool:
     """Returns whether cached tokens are reported in addition to the input tokens."""
-    stated = agreed(*((attributes, key) for key in _TOTALS))
+    stated = consistent_count(*((attributes, key) for key in _TOTALS))
     if stated and stated not in {total, total + cached}:
         raise UsageRefused(UsageReason.TOTAL_MISMATCH, f"total_tokens={stated}", _TOTALS[0])
     by_convention = attributes.has(PREFIX + _GIVEN[0]) and any(
@@ -102,19 +109,21 @@ def _tier(attributes: Counts) -> str:
     given = [(attributes, each) for each in (_TIER, f"gen_ai.{_TIER}")]
     for asked in (_ASKED, f"gen_ai.{_ASKED}"):
         is_known = any(attributes.has(key) for _, key in given)
-        if tier_of(attributes.text(asked)) != STANDARD and not is_known:
+        if normalize_tier(attributes.text(asked)) != STANDARD and not is_known:
             attributes.refuse(UsageReason.UNREAD, asked, f"{asked} without {_TIER}")
-    return tier_among(*given, (attributes, f"{PREFIX}service_tier"), (attributes, f"{PREFIX}speed"))
+    return tier_from_fields(
+        *given, (attributes, f"{PREFIX}service_tier"), (attributes, f"{PREFIX}speed")
+    )
 
 
-def _needed(attributes: Counts, names: tuple[str, ...], reason: UsageReason) -> int:
-    stated = _named(attributes, names)
+def _required_count(attributes: Counts, names: tuple[str, ...], reason: UsageReason) -> int:
+    stated = _find_attributes(attributes, names)
     if all(counts.count(key) is None for counts, key in stated):
         raise UsageRefused(reason, PREFIX + names[0], PREFIX + names[0])
-    return agreed(*stated)
+    return consistent_count(*stated)
 
 
-def _named(attributes: Counts, names: tuple[str, ...]) -> list[tuple[Counts, str]]:
+def _find_attributes(attributes: Counts, names: tuple[str, ...]) -> list[tuple[Counts, str]]:
     return [(attributes, PREFIX + name) for name in names]
 
 

@@ -6,29 +6,29 @@ such as fast mode in a batch, is rejected, because no price list covers the comb
 
 from typing import Final
 
-from tallystick.prices.adapters.base import Counts, tier_of
+from tallystick.prices.adapters.base import Counts, normalize_tier
 from tallystick.prices.errors import UsageReason, UsageRefused
 from tallystick.prices.price_lines import STANDARD
 
 _FIELDS: Final = ("service_tier", "serviceTier", "speed", "trafficType")
 
 
-def tier_in(body: Counts, usage: Counts, *more: tuple[Counts, str]) -> str:
+def find_tier(body: Counts, usage: Counts, *more: tuple[Counts, str]) -> str:
     """Returns the service tier from any of the known fields of a response.
 
-    Raises `UsageRefused` as `tier_among` does.
+    Raises `UsageRefused` as `tier_from_fields` does.
     """
-    return tier_among(*((each, key) for each in (body, usage) for key in _FIELDS), *more)
+    return tier_from_fields(*((each, key) for each in (body, usage) for key in _FIELDS), *more)
 
 
-def tier_among(*stated: tuple[Counts, str]) -> str:
+def tier_from_fields(*stated: tuple[Counts, str]) -> str:
     """Returns the service tier that the given fields name. The fields must not name different
     tiers.
 
     Raises:
         UsageRefused: The fields name two non-default tiers (CONTRADICTS).
     """
-    found = {tier_of(each.text(key)): each.where(key) for each, key in stated}
+    found = {normalize_tier(each.text(key)): each.where(key) for each, key in stated}
     found.pop(STANDARD, None)
     if len(found) > 1:
         detail = ", ".join(f"{where}: {tier}" for tier, where in found.items())
@@ -36,7 +36,7 @@ def tier_among(*stated: tuple[Counts, str]) -> str:
     return next(iter(found), STANDARD)
 
 
-def region_among(*stated: tuple[Counts, str]) -> str:
+def region_from_fields(*stated: tuple[Counts, str]) -> str:
     """Returns the region in the given fields, or "" for the default region.
 
     Raises:

@@ -26,12 +26,12 @@ def join_events(events: Iterable[Event]) -> Mapping[str, object] | None:
     listed = list(events)
     starts = [each.get("message") for each in listed if each.get("type") == "message_start"]
     if starts:
-        return _message(starts[0], listed) if len(starts) == 1 else None
+        return _merge_anthropic_events(starts[0], listed) if len(starts) == 1 else None
     found = [each for each in listed if has_counts(each)]
     lists = {key for each in listed for key in ("choices", "candidates") if _items(each, key)}
     if found and len(lists) == 1 and len({each.get("id") for each in found}) == 1:
         (key,) = lists
-        return _chunks(found[-1], listed, key)
+        return _merge_chunks(found[-1], listed, key)
     return found[0] if len(found) == 1 else None
 
 
@@ -41,7 +41,7 @@ def has_counts(event: Event) -> bool:
     return any(place.get(key) for place in places for key in _COUNTS)
 
 
-def _message(start: object, events: list[Event]) -> Mapping[str, object] | None:
+def _merge_anthropic_events(start: object, events: list[Event]) -> Mapping[str, object] | None:
     """Merges the events of an Anthropic stream into one message."""
     ends = [each["usage"] for each in events if each.get("type") == "message_delta"]
     if not isinstance(start, Mapping) or not ends or not isinstance(ends[-1], Mapping):
@@ -53,7 +53,7 @@ def _message(start: object, events: list[Event]) -> Mapping[str, object] | None:
     return {**start, "content": blocks, "usage": usage}
 
 
-def _chunks(last: Event, events: list[Event], key: str) -> Mapping[str, object]:
+def _merge_chunks(last: Event, events: list[Event], key: str) -> Mapping[str, object]:
     """Merges the chunks of a Chat Completions or Gemini stream into one response."""
     said = [item for each in events for item in _items(each, key)]
     if key == "choices":

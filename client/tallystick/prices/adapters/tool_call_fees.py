@@ -17,7 +17,7 @@ import re
 from collections.abc import Iterator
 from typing import Final
 
-from tallystick.prices.adapters.base import Counts, agreed
+from tallystick.prices.adapters.base import Counts, consistent_count
 from tallystick.prices.errors import UsageReason
 from tallystick.prices.meters import Meter
 
@@ -73,7 +73,7 @@ _CITES_A_SEARCH: Final = "vertexaisearch.cloud.google.com/grounding-api-redirect
 _ANTHROPIC_FREE: Final = ("web_search", "web_fetch", "tool_search", "advisor")
 
 
-def of_responses(body: Counts) -> dict[Meter, int]:
+def count_responses_tools(body: Counts) -> dict[Meter, int]:
     """Counts the billable tool calls in an OpenAI Responses API response.
 
     Raises:
@@ -119,15 +119,15 @@ def _billable_searches(body: Counts, seen: int) -> int:
     return seen if billed is None else billed
 
 
-def of_chat(body: Counts, usage: Counts, details: Counts) -> dict[Meter, int]:
+def count_chat_searches(body: Counts, usage: Counts, details: Counts) -> dict[Meter, int]:
     """Counts the web searches in a Chat Completions response.
 
     Raises:
         UsageRefused: The response used search or tools but has no count for them (UNREAD).
     """
-    tools = usage.with_nulls_absent().inner("server_tool_use")
+    tools = usage.with_nulls_absent().nested("server_tool_use")
     given = details.with_nulls_absent()
-    searches = agreed((tools, "web_search_requests"), (given, "web_search_requests"))
+    searches = consistent_count((tools, "web_search_requests"), (given, "web_search_requests"))
     if _SEARCHING.search(body.text("model")) and not searches:
         body.refuse(
             UsageReason.UNREAD, "model", f"{body.text('model')} searches the web for every response"
@@ -142,14 +142,14 @@ def of_chat(body: Counts, usage: Counts, details: Counts) -> dict[Meter, int]:
     return {Meter.WEB_SEARCH: searches}
 
 
-def of_anthropic(body: Counts, usage: Counts) -> dict[Meter, int]:
+def count_anthropic_searches(body: Counts, usage: Counts) -> dict[Meter, int]:
     """Counts the web searches in an Anthropic message.
 
     Raises:
         UsageRefused: The message ran code, which is billed by time, or searched without reporting a
             count (UNREAD).
     """
-    tools = usage.inner("server_tool_use")
+    tools = usage.nested("server_tool_use")
     tools.optional("web_fetch_requests")  # billed only for the fetched tokens
     tools.optional("tool_search_requests")
     searches = tools.count("web_search_requests")
@@ -163,7 +163,9 @@ def of_anthropic(body: Counts, usage: Counts) -> dict[Meter, int]:
     return {Meter.WEB_SEARCH: searches or 0}
 
 
-def of_gemini(body: Counts, usage: Counts, model: str, tool_tokens: int) -> dict[Meter, int]:
+def count_gemini_grounding(
+    body: Counts, usage: Counts, model: str, tool_tokens: int
+) -> dict[Meter, int]:
     """Counts the Google Search and Maps grounding calls in a Gemini response.
 
     `billedToolCalls` takes precedence if present. Otherwise, models up to Gemini 2 are billed per
@@ -179,10 +181,10 @@ def of_gemini(body: Counts, usage: Counts, model: str, tool_tokens: int) -> dict
     for candidate in body.items("candidates"):
         found = candidate.part("groundingMetadata")
         chunks = list(found.items("groundingChunks"))
-        has_maps = any(each.says("maps") for each in chunks) or found.says(
+        has_maps = any(each.has_value("maps") for each in chunks) or found.has_value(
             "googleMapsWidgetContextToken"
         )
-        if not has_maps or any(each.says("web") for each in chunks):
+        if not has_maps or any(each.has_value("web") for each in chunks):
             queries.update(found.texts("webSearchQueries"))
         maps = maps or has_maps
         for key in ("imageSearchQueries", "retrievalQueries"):

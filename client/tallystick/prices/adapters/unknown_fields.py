@@ -11,7 +11,7 @@ import re
 from collections.abc import Iterator, Mapping
 from typing import Final
 
-from tallystick.prices.adapters.base import Read
+from tallystick.prices.adapters.base import FieldTracker
 from tallystick.prices.errors import UsageReason, UsageRefused
 
 # Top-level field names that suggest usage or something else that affects the price.
@@ -67,18 +67,18 @@ _MAX_DEPTH: Final = 12  # deeper than any real response; bounds recursion on hos
 _MAX_SHOWN: Final = 40
 
 
-def check_all_read(body: Mapping[str, object], read: Read) -> None:
+def check_all_read(body: Mapping[str, object], read: FieldTracker) -> None:
     """Raises `UsageRefused` if a field that could affect the price was not read.
 
     The error has the reason UNREAD and names the first such field and its value.
     """
-    for path, value in _left_over(body):
+    for path, value in _unread_fields(body):
         if path not in read.paths and not read.is_free(path):
             shown = repr(value)[:_MAX_SHOWN]
-            raise UsageRefused(UsageReason.UNREAD, f"{path}={shown}", _unread_part(path, read))
+            raise UsageRefused(UsageReason.UNREAD, f"{path}={shown}", _unread_prefix(path, read))
 
 
-def _unread_part(path: str, read: Read) -> str:
+def _unread_prefix(path: str, read: FieldTracker) -> str:
     """Returns the shortest prefix of `path` under which no field was read."""
     for end in (match.start() for match in _JOINT.finditer(path)):
         inside = (f"{path[:end]}.", f"{path[:end]}[")
@@ -87,17 +87,17 @@ def _unread_part(path: str, read: Read) -> str:
     return path
 
 
-def _left_over(body: Mapping[str, object]) -> Iterator[tuple[str, object]]:
+def _unread_fields(body: Mapping[str, object]) -> Iterator[tuple[str, object]]:
     for key, value in body.items():
         if _WATCHED.search(key) is not None:
-            yield from _values(key, value)
+            yield from _leaf_values(key, value)
         elif key not in _CONTENT:
-            for path, usage in _usages(key, value):
+            for path, usage in _nested_usages(key, value):
                 if usage != body.get("usage"):  # some servers repeat the usage object
-                    yield from _values(path, usage)
+                    yield from _leaf_values(path, usage)
 
 
-def _values(path: str, value: object, depth: int = 0) -> Iterator[tuple[str, object]]:
+def _leaf_values(path: str, value: object, depth: int = 0) -> Iterator[tuple[str, object]]:
     """Yields the path and value of each non-empty leaf under `value`."""
     if not value or path in _FREE:
         return
@@ -105,15 +105,15 @@ def _values(path: str, value: object, depth: int = 0) -> Iterator[tuple[str, obj
         yield path, value
     elif isinstance(value, Mapping):
         for key, each in value.items():
-            yield from _values(f"{path}.{key}", each, depth + 1)
+            yield from _leaf_values(f"{path}.{key}", each, depth + 1)
     elif isinstance(value, list):
         for place, each in enumerate(value):
-            yield from _values(f"{path}[{place}]", each, depth + 1)
+            yield from _leaf_values(f"{path}[{place}]", each, depth + 1)
     else:
         yield path, value
 
 
-def _usages(path: str, value: object, depth: int = 0) -> Iterator[tuple[str, object]]:
+def _nested_usages(path: str, value: object, depth: int = 0) -> Iterator[tuple[str, object]]:
     """Yields each nested usage object under `value`, with its path."""
     if depth >= _MAX_DEPTH:
         return
@@ -122,7 +122,7 @@ def _usages(path: str, value: object, depth: int = 0) -> Iterator[tuple[str, obj
             if _USAGE.fullmatch(str(key)):
                 yield f"{path}.{key}", each
             else:
-                yield from _usages(f"{path}.{key}", each, depth + 1)
+                yield from _nested_usages(f"{path}.{key}", each, depth + 1)
     elif isinstance(value, list):
         for place, each in enumerate(value):
-            yield from _usages(f"{path}[{place}]", each, depth + 1)
+            yield from _nested_usages(f"{path}[{place}]", each, depth + 1)

@@ -22,25 +22,25 @@ Sources: the batch documentation of OpenAI, Anthropic, Google AI, Vertex AI and 
 from collections.abc import Iterator, Mapping
 from typing import Final
 
-from tallystick.prices.adapters.otel import attributes_of
+from tallystick.prices.adapters.otel import usage_attributes
 
 BATCH: Final = "batch"
 
 
-def unwrapped(body: Mapping[str, object]) -> tuple[Mapping[str, object], bool]:
+def unwrap_response(body: Mapping[str, object]) -> tuple[Mapping[str, object], bool]:
     """Returns the response inside a wrapper, and whether it came from a batch."""
-    attributes = attributes_of(body)
+    attributes = usage_attributes(body)
     if attributes is not None:
         return attributes, False
     if _has_counts(body):
         return body, False
-    for answer, is_batch in _inside(body):
+    for answer, is_batch in _inner_candidates(body):
         if isinstance(answer, Mapping):
             return answer, is_batch
     return body, False
 
 
-def _inside(body: Mapping[str, object]) -> Iterator[tuple[object, bool]]:
+def _inner_candidates(body: Mapping[str, object]) -> Iterator[tuple[object, bool]]:
     """Yields candidate inner responses, each with whether it came from a batch."""
     response, result = body.get("response"), body.get("result")
     if isinstance(response, Mapping) and str(body.get("type", "")).startswith("response."):
